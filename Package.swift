@@ -247,7 +247,8 @@ let programs = inFolder(
         .executableTarget(
             name: "coterie-console",
             dependencies: [
-                "CConsolePage", "CMicroHTTPD", "Model", "Wire", "Security", "EventLoop", "Transport", "Leases",
+                "CCompression", "CConsolePage", "CMicroHTTPD", "Model", "Wire", "Security", "EventLoop", "Transport",
+                "Leases",
                 "Queues",
                 "ScatterJobs", "Protocol", "Client", "Manifests", "ScatterCore", "ScatterClient", "API",
             ]),

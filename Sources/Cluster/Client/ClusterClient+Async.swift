@@ -62,11 +62,15 @@ extension ClusterClient {
     }
 
     /// Returns when the watch ends.
-    nonisolated(nonsending) public func watch(_ query: Query, onItem: @escaping (JSONValue) -> Void)
+    nonisolated(nonsending) public func watch(
+        _ query: Query, onMissed: ((String) -> Void)? = nil, onItem: @escaping (JSONValue) -> Void
+    )
         async throws(CoterieError)
     {
         try await answer { (done: @escaping (Result<Void, CoterieError>) -> Void) in
-            startWatch(query, onItem: onItem, onEnd: { done($0.map { .failure($0) } ?? .success(())) }).request
+            let watch = startWatch(query, onItem: onItem, onEnd: { done($0.map { .failure($0) } ?? .success(())) })
+            watch.onMissed(onMissed)
+            return watch.request
         }
     }
 

@@ -31,6 +31,8 @@ public final class ClusterClient {
     /// If set, the next command is the last of its session. The command that ends the session is sent right behind it,
     /// which saves a round trip.
     package var endsSessionWithNextCommand: Bool = false
+    /// Set by nodes and consoles, whose connections never lead through a tunnel. Data for this machine is then not compressed.
+    package var hasDirectRoutes: Bool = false
     /// For each command, in the order sent: the time until its answer, or nil if it has no answer yet. Set this
     /// property to an empty array to start recording; while it is nil, nothing is recorded.
     public var commandTimes: [TimeSpan?]?
@@ -130,6 +132,13 @@ public final class ClusterClient {
     public func startWatch(
         _ query: Query, onItem: @escaping (JSONValue) -> Void, onEnd: @escaping (CoterieError?) -> Void
     ) -> WatchHandle {
+        startUnparsedWatch(query, onItem: { (try? JSONValue(parsing: $0)).map(onItem) != nil }, onEnd: onEnd)
+    }
+
+    /// Like ``startWatch(_:onItem:onEnd:)``. `onItem` returns false for a malformed item.
+    package func startUnparsedWatch(
+        _ query: Query, onItem: @escaping ([UInt8]) -> Bool, onEnd: @escaping (CoterieError?) -> Void
+    ) -> WatchHandle {
         let request = engine.ask(.watch(query.path, onItem: onItem), timeout: timeout) { answer in
             switch answer {
             case .success: onEnd(nil)
@@ -138,6 +147,9 @@ public final class ClusterClient {
         }
         return WatchHandle(engine: engine, request: request)
     }
+
+    /// Stops or resumes reading from the node, which holds up all answers. It is for a client that only relays one watch.
+    package func throttle(isPaused: Bool) { engine.throttle(isPaused: isPaused) }
 
     /// True if a request has waited for its answer for longer than `span`.
     public func hasWaited(_ span: TimeSpan) -> Bool { engine.hasWaited(span) }
@@ -205,6 +217,9 @@ public final class WatchHandle {
         self.engine = engine
         self.request = request
     }
+
+    /// Calls `report` with the node's words whenever the watch has missed something, because it was not read in time.
+    package func onMissed(_ report: ((String) -> Void)?) { request.onMissed = report }
 
     /// Ends the watch. No further item is delivered, and `onEnd` is not called.
     public func cancel() { engine.cancel(request) }

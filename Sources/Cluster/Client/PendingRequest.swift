@@ -10,7 +10,7 @@ public final class PendingRequest {
         case query(String)
         case command(StateCommand, ClientSessions.Ticket)
         case admin(JSONValue)
-        case watch(String, onItem: (JSONValue) -> Void)
+        case watch(String, onItem: ([UInt8]) -> Bool)
     }
 
     enum Answer {
@@ -39,6 +39,7 @@ public final class PendingRequest {
     /// A caller-chosen idempotency key. It replaces the identity that the client's own session gives a command.
     var key: CommandKey?
     var hasDelivered = false
+    var onMissed: ((String) -> Void)?
     /// Whether the task that waits for the answer was cancelled.
     var isAbandoned = false
     private var then: ((Result<Answer, CoterieError>) -> Void)?

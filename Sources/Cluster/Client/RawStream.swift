@@ -40,8 +40,12 @@ public final class RawStream {
 
     deinit { if !wasReleased { stream.close() } }
 
-    /// The address of the other end. Nil for a Unix socket.
-    var peerAddress: SocketAddress? { stream.stream.peerAddress }
+    /// Whether the other end may be on another machine. Only a node's own sockets are not encrypted; any other local
+    /// socket may be the ssh relay or a forwarded port, unless the caller knows the route to be direct.
+    func mayLeaveMachine(isDirect: Bool) -> Bool {
+        guard stream.isEncrypted, isDirect, let peer = stream.stream.peerAddress else { return stream.isEncrypted }
+        return !peer.isLoopback && peer.host != stream.stream.localAddress?.host
+    }
 
     // MARK: - Writing
 

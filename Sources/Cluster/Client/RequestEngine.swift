@@ -93,13 +93,19 @@ final class RequestEngine {
             || inFlight.values.contains(where: isLate)
     }
 
+    func throttle(isPaused: Bool) {
+        guard case .open(let link, _) = state else { return }
+        link.stream.stream.sharesTurns = true
+        if isPaused { link.stream.pauseReading() } else { link.stream.resumeReading() }
+    }
+
     // MARK: - Requests
 
     enum Operation {
         case query(String)
         case command(StateCommand, wait: TimeSpan?)
         case admin(JSONValue)
-        case watch(String, onItem: (JSONValue) -> Void)
+        case watch(String, onItem: ([UInt8]) -> Bool)
         /// Ends the client's session with this index. Must be the last command of that session.
         case endSession(Int)
     }
@@ -411,10 +417,10 @@ final class RequestEngine {
             }
         case .item:
             guard case .watch(_, let onItem) = request.kind else { return malformed(request) }
-            guard let item = try? JSONValue(parsing: frame.payload) else { return malformed(request) }
             request.hasDelivered = true
             good()
-            onItem(item)
+            guard onItem(frame.payload) else { return malformed(request) }
+        case .missed: request.onMissed?(String(decoding: frame.payload, as: UTF8.self))
         case .end:
             guard request.isWatch else { return malformed(request) }
             if frame.payload.isEmpty {

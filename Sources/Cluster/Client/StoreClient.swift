@@ -27,9 +27,10 @@ public final class StoreClient {
     private var next: UInt32 = 0
     private var lastHeard: MonotonicTime
     private var isClosed = false
-    private var speed: LinkSpeed?
+    private var isRemote: Bool = false
     /// Whether the store has announced that it accepts compressed attachments.
     private var canCompress = false
+    private let heard: LoopCondition = LoopCondition()
 
     /// - Parameter timeout: the longest time for one request.
     public init(
@@ -52,21 +53,25 @@ public final class StoreClient {
 
     /// Sends a request and returns the answer. Throws `unavailable` if the stream breaks; the request may then have
     /// been carried out.
-    /// - Parameter isRedundant: the attachment is worth compressing on any link.
-    nonisolated(nonsending) public func send(_ request: [UInt8], attachment: [UInt8] = [], isRedundant: Bool = false)
-        async throws(CoterieError) -> [UInt8]
+    nonisolated(nonsending) public func send(_ request: [UInt8], attachment: [UInt8] = []) async throws(CoterieError)
+        -> [UInt8]
+    {
+        try await exchange(request, attachment: Payload(attachment)).bytes
+    }
+
+    /// Like ``send(_:attachment:)``, but keeps compressed forms.
+    nonisolated(nonsending) public func exchange(_ request: [UInt8], attachment: Payload) async throws(CoterieError)
+        -> Payload
     {
         open()
         try await dialling?.value()
         guard let stream else { throw broken("is closed") }
-        let isSlow: Bool = streams.compresses && speed?.isSlow == true
-        let packed: [UInt8]? =
-            canCompress && (isSlow || isRedundant) ? await LinkCompression.compress(attachment, on: loop) : nil
+        let compresses: Bool = streams.compresses && isRemote
+        let packed: [UInt8]? = canCompress && compresses ? await attachment.packed(on: loop).frame : nil
         guard stream === self.stream else { throw broken("was lost") }
         next = (next + 1) % StoreProtocol.compressionBit
-        let channel: UInt32 = isSlow ? next | StoreProtocol.compressionBit : next
-        let sent: [UInt8] = packed ?? attachment
-        let began: MonotonicTime = loop.now
+        let channel: UInt32 = compresses ? next | StoreProtocol.compressionBit : next
+        let sent: [UInt8] = packed ?? attachment.bytes
         var head = ByteWriter()
         if !sent.isEmpty {
             head.u32(UInt32(5 + sent.count))
@@ -84,9 +89,10 @@ public final class StoreClient {
         let answer: Frame = try await withCheckedContinuation {
             pending[channel] = Pending(deadline: loop.now + timeout, continuation: $0)
         }.get()
-        speed?.note(bytes: sent.count + answer.payload.count, in: loop.now - began)
-        guard answer.kind == StoreProtocol.compressedKind else { return answer.payload }
-        return try await LinkCompression.decompress(answer.payload, limit: streams.frameBytes, on: loop)
+        guard answer.kind == StoreProtocol.compressedKind else {
+            return Payload(answer.payload, packing: compresses && canCompress ? .useless : .untried)
+        }
+        return try await Payload.expanding(answer.payload, limit: streams.frameBytes, on: loop)
     }
 
     private func dial() async throws(CoterieError) {
@@ -103,10 +109,13 @@ public final class StoreClient {
             }
         }
         if let failure { throw failure }
+        // The store's first frame says whether it takes compressed data. Stores that predate compression send it late.
+        if isRemote, streams.compresses, !canCompress { await heard.wait(atMost: .milliseconds(20), on: loop) }
     }
 
     private func opened(_ stream: RawStream) {
-        (self.stream, speed, canCompress) = (stream, LinkSpeed(peer: stream.peerAddress), false)
+        (self.stream, canCompress) = (stream, false)
+        isRemote = stream.mayLeaveMachine(isDirect: client.hasDirectRoutes)
         decoder = FrameDecoder(limit: streams.frameBytes)
         stream.startBorrowing(
             onBytes: { [weak self] in self?.received($0) }, onEnd: { [weak self] in self?.interrupt("was closed") },
@@ -120,6 +129,7 @@ public final class StoreClient {
             while let frame = try decoder.next() {
                 guard frame.kind != FrameKind.present.rawValue else {
                     canCompress = frame.payload == [StoreProtocol.compressedKind]
+                    heard.signal()
                     continue
                 }
                 let answer: Result<Frame, CoterieError> =

@@ -113,7 +113,7 @@ extension NodeCore {
     /// The short name of a pod's template: equal templates have equal names, in every cluster and version.
     private func revision(_ template: PodSpec) -> String { hexadecimal(stableHash(template.encoded)) }
 
-    func answerQuery(_ query: Query) -> ClientResponse {
+    public func answerQuery(_ query: Query) -> ClientResponse {
         switch document(query) {
         case .success(let value): .success(value.utf8)
         case .failure(let error): .failure(error)

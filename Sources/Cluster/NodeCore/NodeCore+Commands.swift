@@ -83,6 +83,8 @@ extension NodeCore {
                 if kind == .forward, traces.isOn { traceForwarded(payload, to: to, address) }
                 effects.append(.peerFrame(kind, payload, to: to, address: address))
             case .confirm(let read): raftInput(.readIndex(context: read))
+            case .serve(.query(let id, let query), nil) where isLongList(query):
+                effects.append(.respondWithList(id, query))
             case .serve(.query(let id, let query), let error):
                 effects.append(.respond(id, error.map { .failure($0) } ?? answerQuery(query)))
             case .serve(.local(let id), let error): effects.append(.localReadReady(id, error))

@@ -272,7 +272,8 @@ public struct NodeCore: Sendable {
             case .clockAsk, .clock: try receiveClock(kind, payload, from: from)
             case .termLeaders: try receiveTermLeaders(payload, from: from)
             case .traceAsk, .trace: try receiveTrace(kind, payload, from: from)
-            case .hello, .welcome, .refused, .request, .response, .item, .end, .cancel, .dial, .listen, .incoming,
+            case .hello, .welcome, .refused, .request, .response, .item, .end, .cancel, .missed, .dial, .listen,
+                .incoming,
                 .accept,
                 .connected, .goodbye, .presenceAsk, .present:
                 break

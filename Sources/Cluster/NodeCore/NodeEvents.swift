@@ -134,6 +134,8 @@ public enum NodeEffect: Sendable {
     case sendSnapshot(SnapshotSend)
     case storeSnapshotChunk(InstallSnapshot)
     case respond(RequestID, ClientResponse)
+    /// The request may now be answered from the applied state: see ``NodeCore/isLongList(_:)``.
+    case respondWithList(RequestID, Query)
     /// The answer to `.local`.
     case localResult(UInt64, Result<StateResult, CoterieError>)
     /// The answer to `.localRead`: the node has applied everything that was committed when the read began. Carries an

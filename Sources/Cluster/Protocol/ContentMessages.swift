@@ -115,7 +115,13 @@ public struct ContentRequest: TaggedRecord, Sendable {
     public var count = 0
     /// Whether the blob will soon be read again, so that it should stay cached.
     public var staysCached = false
-    public var bytes: [UInt8]
+    public var attachment: Payload
+    public var bytes: [UInt8] {
+        get { attachment.bytes }
+        set { attachment = Payload(newValue) }
+    }
+    /// Only between nodes, from feature level 6: the CRC32C of the bytes of a `put`, whose digest the sender has computed.
+    public var checksum: UInt64?
     /// The byte ranges of the blob that can be deduplicated. If a `put` omits the bytes of some ranges, `blob` still
     /// carries the digest of the complete blob.
     public var pieces: [ContentPiece] = []
@@ -131,7 +137,7 @@ public struct ContentRequest: TaggedRecord, Sendable {
     public init(_ kind: Kind, _ blob: Blob = .absent, bytes: [UInt8] = [], as contentClass: ContentClass = .input) {
         self.kind = kind
         self.blob = blob
-        self.bytes = bytes
+        attachment = Payload(bytes)
         self.contentClass = contentClass
     }
 
@@ -153,6 +159,7 @@ public struct ContentRequest: TaggedRecord, Sendable {
         field(73, &shards)
         field(110, &cache)
         field(120, &source)
+        field(130, &checksum)
     }
 
     public var omitsPieces: Bool { kind == .put && pieces.contains(where: \.isOmitted) }

@@ -13,6 +13,8 @@ public struct ContentPiece: Hashable, Sendable {
     public static let largestBytes = 1 << 20
     /// The minimum size of a piece. A smaller piece would hardly be larger than the digest that replaces it.
     public static let smallestBytes = 256
+    /// Nodes index every piece of this size, and smaller ones only while they have room.
+    public static let indexedBytes: Int = 256 << 10
     /// The most pieces in one request.
     public static let limit = Blob.largestBytes / smallestBytes
 

@@ -4,6 +4,8 @@
 public enum PodService: Hashable, Sendable {
     /// Runs a command in a container. Client and node exchange ``ExecMessage``.
     case exec
+    /// Sends the log of a container, from feature level 6. Client and node exchange frames of ``LogFrame``.
+    case log
     /// A connection to this port on the pod's localhost, without any framing.
     case port(UInt16)
 
@@ -13,6 +15,7 @@ public enum PodService: Hashable, Sendable {
     public var name: String {
         switch self {
         case .exec: "@exec"
+        case .log: "@log"
         case .port(let number): PodService.portMark + String(number)
         }
     }
@@ -21,6 +24,8 @@ public enum PodService: Hashable, Sendable {
     public init?(_ name: String) {
         if name == PodService.exec.name {
             self = .exec
+        } else if name == PodService.log.name {
+            self = .log
         } else if name.hasPrefix(PodService.portMark), let number = UInt16(name.dropFirst(PodService.portMark.count)) {
             self = .port(number)
         } else {

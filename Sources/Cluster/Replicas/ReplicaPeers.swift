@@ -60,6 +60,9 @@ public final class ReplicaPeers {
         health.candidates(now: loop.now, by: precedes)
     }
 
+    /// Whether this is a living peer on another machine.
+    public func isRemote(_ id: NodeID) -> Bool { health.living(id)?.address.isLoopback == false }
+
     /// Whether a peer has just failed.
     public func isAvoided(_ id: NodeID) -> Bool { health.hasFailed(id, now: loop.now) }
 
@@ -71,14 +74,15 @@ public final class ReplicaPeers {
     public func backOff(from id: NodeID) { health.noteFailure(of: id, now: loop.now) }
 
     /// Sends a request to a peer. After the error `unavailable`, the request may still have been carried out.
-    public func send(_ request: [UInt8], attachment: [UInt8] = [], to id: NodeID) async throws(CoterieError) -> [UInt8]
+    public func send(_ request: [UInt8], attachment: Payload = Payload(), to id: NodeID) async throws(CoterieError)
+        -> Payload
     {
         guard let peer = health.living(id) else {
             throw CoterieError(.unavailable, "\(all.first { $0.id == id }?.name ?? "a node") is down")
         }
         let link: Link = links[id] ?? connect(to: peer.address)
         links[id] = link
-        do { return try await link.store.send(request, attachment: attachment) } catch {
+        do { return try await link.store.exchange(request, attachment: attachment) } catch {
             // These errors are refusals by a working peer, so they cause no back-off. `badInput` is how an older
             // release answers a request that it does not know.
             if ![.notFound, .tooLarge, .badInput].contains(error.code) { backOff(from: id) }
@@ -89,6 +93,7 @@ public final class ReplicaPeers {
     private func connect(to address: SocketAddress) -> Link {
         let cluster = ClusterClient(
             loop: loop, endpoints: [address], key: key, origin: "a member", timeout: .seconds(3))
+        cluster.hasDirectRoutes = true
         let store = StoreClient(
             loop: loop, client: cluster, service: service, speaking: streams, timeout: timeout)
         return Link(address: address, cluster: cluster, store: store)

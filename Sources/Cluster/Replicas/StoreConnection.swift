@@ -18,7 +18,7 @@ public struct StreamQuota: Equatable {
 public protocol StoreSession {
     /// Nil if the client may open any number of streams.
     var quota: StreamQuota? { get }
-    func answer(_ request: [UInt8], attachment: [UInt8]) async throws(CoterieError) -> [UInt8]
+    func answer(_ request: [UInt8], attachment: Payload) async throws(CoterieError) -> Payload
 }
 
 final class StoreConnection<Session: StoreSession> {
@@ -67,17 +67,17 @@ final class StoreConnection<Session: StoreSession> {
     }
 
     private func serve(_ request: Frame, attachment: Frame?) async throws(CoterieError) {
-        var bytes: [UInt8] = attachment?.payload ?? []
+        let compresses: Bool = store.compresses && request.channel & StoreProtocol.compressionBit != 0
+        // A client that asks for compression has tried it on its own data.
+        var payload = Payload(attachment?.payload ?? [], packing: compresses ? .useless : .untried)
         if attachment?.kind == StoreProtocol.compressedKind {
-            bytes = try await LinkCompression.decompress(bytes, limit: store.frameBytes, on: loop)
+            payload = try await Payload.expanding(payload.bytes, limit: store.frameBytes, on: loop)
         }
-        let answer: [UInt8] = try await session.answer(request.payload, attachment: bytes)
-        if store.compresses, request.channel & StoreProtocol.compressionBit != 0,
-            let packed = await LinkCompression.compress(answer, on: loop)
-        {
+        let answer: Payload = try await session.answer(request.payload, attachment: payload)
+        if compresses, let packed = await answer.packed(on: loop).frame {
             return link.send(kind: StoreProtocol.compressedKind, channel: request.channel, payload: packed)
         }
-        link.send(kind: FrameKind.response.rawValue, channel: request.channel, payload: answer)
+        link.send(kind: FrameKind.response.rawValue, channel: request.channel, payload: answer.bytes)
     }
 
     private func advance() {

@@ -14,6 +14,13 @@ extension EventLoop {
     nonisolated(nonsending) public func blocking<T: Sendable>(_ work: @escaping @Sendable () -> T) async -> T {
         await withCheckedContinuation { continuation in blocking(work) { continuation.resume(returning: $0) } }
     }
+
+    /// Runs work that passes over `bytes` bytes, such as hashing: on the thread pool, unless that would cost more than the work.
+    nonisolated(nonsending) public func computing<T: Sendable>(over bytes: Int, _ work: @escaping @Sendable () -> T)
+        async -> T
+    {
+        bytes < 32 << 10 ? work() : await blocking(work)
+    }
 }
 
 /// A condition variable for the tasks of one loop: check the condition, ``wait()``, and check again.

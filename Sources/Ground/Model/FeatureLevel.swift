@@ -112,4 +112,8 @@ public enum FeatureLevel {
     public static let clusterRoom: Int = 6
     /// A job may be intermediate, and one with `each` knows the header of its first stage.
     public static let wholePipelines: Int = 6
+    /// Nodes send the logs of containers as streams of bytes.
+    public static let logStreams: Int = 6
+    /// Only the first node hashes a new blob. The others check its CRC32C.
+    public static let blobChecksums: Int = 6
 }

@@ -2,8 +2,8 @@
 import COpenSSL
 import Model
 
-/// Computes a ``ContentDigest``. Belongs to one thread at a time.
-public final class ContentHasher {
+/// Computes a ``ContentDigest``. Sendable, because it belongs to one thread at a time.
+public final class ContentHasher: @unchecked Sendable {
     private let context: OpaquePointer
 
     public init() throws(SecurityError) {
@@ -18,6 +18,11 @@ public final class ContentHasher {
         guard EVP_DigestUpdate(context, bytes.baseAddress, bytes.count) == 1 else { throw libraryError() }
     }
 
+    public func update(_ bytes: ArraySlice<UInt8>) throws(SecurityError) {
+        // Wrap the error in a Result, because `withUnsafeBytes` would rethrow it as `any Error`.
+        try bytes.withUnsafeBytes { buffer in Result { () throws(SecurityError) in try update(buffer) } }.get()
+    }
+
     /// The digest of all bytes. Call it once, at the end.
     public func finish() throws(SecurityError) -> ContentDigest {
         var hash = [UInt8](repeating: 0, count: 32)
@@ -28,14 +33,12 @@ public final class ContentHasher {
     }
 
     public static func digest(of bytes: [UInt8]) throws(SecurityError) -> ContentDigest {
+        try digest(ofSlice: bytes[...])
+    }
+
+    public static func digest(ofSlice bytes: ArraySlice<UInt8>) throws(SecurityError) -> ContentDigest {
         let hasher = try ContentHasher()
-        // Wrap the error in a Result, because `withUnsafeBytes` would rethrow it as `any Error`.
-        let result = bytes.withUnsafeBytes { buffer in
-            Result { () throws(SecurityError) in
-                try hasher.update(buffer)
-                return try hasher.finish()
-            }
-        }
-        return try result.get()
+        try hasher.update(bytes)
+        return try hasher.finish()
     }
 }

@@ -82,6 +82,7 @@ public final class SecureStream {
     }
 
     public var isEstablished: Bool { established }
+    public var isEncrypted: Bool { tls != nil }
     /// The key with which the client at the other end proved who it is; nil without encryption.
     public var shownKey: ShownKey? { tls?.shownKey }
     public var isCongested: Bool { stream.isCongested || outgoing.count > stream.highWater }

@@ -33,7 +33,7 @@ extension ClusterAPI {
         var reader = TarReader()
         let upload = ArchiveUpload(to: handle)
         while case let piece = try await next(), !piece.isEmpty {
-            try piece.withUnsafeBytes { try hasher.update($0) }
+            try await loop.computing(over: piece.count) { Result { try hasher.update(piece[...]) } }.get()
             reader.feed(piece)
             while try ClusterAPI.nextEvent(of: &reader) != nil {}
             try await upload.write(piece)

@@ -37,6 +37,8 @@ package struct SubmitRequest {
     package var umask: UInt16?
     /// Whether the root chooses the size of the shards, once it knows the size of the source job's output.
     package var leavesSharderOpen: Bool = false
+    /// Set if the size of the shards follows the pace of a stream.
+    package var growth: ShardGrowth?
     /// Whether to start reading the input before the nodes have confirmed that they have storage for the job. This
     /// saves a round trip.
     package var readsAhead: Bool = false
@@ -292,10 +294,16 @@ extension ClusterAPI {
             try await feeder.write(whole: request.spec.input ?? [], for: request.spec)
         case .stream(let input):
             var offset = 0
+            var growth: ShardGrowth? = request.growth
+            var askedAt: MonotonicTime = handle.loop.now
             while case let bytes = try await input.read(at: offset), !bytes.isEmpty {
                 if offset == 0 { try format.check(beginning: bytes) }
                 offset += bytes.count
+                if let size = growth?.shardBytes(forNext: bytes.count, after: handle.loop.now - askedAt) {
+                    feeder.resizeShards(to: size)
+                }
                 try await feeder.write(bytes)
+                askedAt = handle.loop.now
             }
         case .files(let shards): try await feeder.write(shards, for: request.spec, on: handle.loop)
         }

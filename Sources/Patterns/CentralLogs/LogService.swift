@@ -35,13 +35,13 @@ public struct LogSession: StoreSession {
 
     public var quota: StreamQuota? { source.map { StreamQuota(client: $0.pod, streams: LogSession.podStreamLimit) } }
 
-    public func answer(_ request: [UInt8], attachment: [UInt8]) async throws(CoterieError) -> [UInt8] {
+    public func answer(_ request: [UInt8], attachment: Payload) async throws(CoterieError) -> Payload {
         guard let verb = request.first.flatMap(LogService.Verb.init), source == nil || verb == .store,
-            attachment.isEmpty
+            attachment.bytes.isEmpty
         else { throw CoterieError(.badInput, "a malformed request to the log store") }
         let bytes = Array(request.dropFirst())
-        guard let source else { return try store.answer(peer: verb, bytes) }
+        guard let source else { return Payload(try store.answer(peer: verb, bytes)) }
         try await store.append(bytes, from: source)
-        return []
+        return Payload()
     }
 }

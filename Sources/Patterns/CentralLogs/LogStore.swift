@@ -195,7 +195,7 @@ public final class LogStore: ReplicaStore {
         let request = LogService.Verb.query.request(Array(query.text.utf8))
         let living: [ReplicaPeer] = members.filter(\.isAlive)
         let asked = askEach(living.map(\.id), on: loop) { id throws(CoterieError) in
-            try await self.peers.send(request, to: id)
+            try await self.peers.send(request, to: id).bytes
         }
         var page: LogPage = archive.page(query, after: query.marks[node])
         var (marks, missing): (LogMarks, [String]) = (query.marks, members.filter { !$0.isAlive }.map(\.name))

@@ -200,7 +200,8 @@ final class ContentController {
             // Reading proves that the file is sound before it is passed on.
             guard let bytes = await copies.disk.read(repair.blob.digest, key: job.key) else { continue }
             let added = try await copies.store(
-                bytes, copies: repair.missing, besides: repair.holders, as: .next, for: copies.job(job), isRepair: true)
+                Payload(bytes), copies: repair.missing, besides: repair.holders, as: .next, for: copies.job(job),
+                isRepair: true)
             for id in added.holders { copies.rooms[id]?.add(added.size, for: job.owner) }
             moved.append(repair.repaired(adding: added.holders))
             if moved.count == 64 || loop.now - recordedAt >= .seconds(1) { record() }

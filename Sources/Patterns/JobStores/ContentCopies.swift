@@ -1,5 +1,6 @@
 // Stores a blob of job data on several nodes, and fetches a blob from whichever node has it. Confined to the content
 // store's event loop.
+import Client
 import EventLoop
 import Model
 import NodeCore
@@ -98,7 +99,13 @@ final class ContentCopies {
     }
 
     /// Carries out a request on this node's own disk. A put answers with one byte: whether the file is new.
-    func serveLocally(_ request: ContentRequest) async throws(CoterieError) -> [UInt8] {
+    func serveLocally(_ request: ContentRequest) async throws(CoterieError) -> Payload {
+        let answer: [UInt8] = try await carryOut(request)
+        guard request.kind == .get, request.count == 0, request.shards.isEmpty else { return Payload(answer) }
+        return Payload(answer, packing: disk.frames.take(request.blob.digest, job: request.key))
+    }
+
+    private func carryOut(_ request: ContentRequest) async throws(CoterieError) -> [UInt8] {
         switch request.kind {
         case .put:
             guard request.relay.isEmpty else { return await passOn(request) }
@@ -113,6 +120,7 @@ final class ContentCopies {
             guard !request.bytes.isEmpty else { return [0] }
             let isNew: Bool = try await disk.write(
                 request.bytes, request.blob.digest, key: request.key, owner: request.owner, pieces: request.pieces)
+            disk.frames.keep(request.attachment, digest: request.blob.digest, job: request.key)
             return [isNew ? 1 : 0]
         case .get:
             let staysCached: Bool = request.staysCached || !request.shards.isEmpty
@@ -156,19 +164,25 @@ final class ContentCopies {
     }
 
     func send(_ request: ContentRequest, to id: NodeID, for job: Job) async throws(CoterieError) -> [UInt8] {
+        try await exchange(request, with: id, for: job).bytes
+    }
+
+    private func exchange(_ request: ContentRequest, with id: NodeID, for job: Job) async throws(CoterieError)
+        -> Payload
+    {
         var request = request
         request.key = job.key
         request.owner = job.owner
         guard id != node else { return try await serveLocally(request) }
         if view.level < FeatureLevel.contentSharing, let plain = request.withoutHints {
             let answer: [UInt8] = try await send(plain, to: id, for: job)
-            return request.shards.isEmpty ? answer : await part(of: answer, for: request)
+            return Payload(request.shards.isEmpty ? answer : await part(of: answer, for: request))
         }
         // Name the intended receiver, because another node may have taken over its address.
         request.node = id
         let began: MonotonicTime = loop.now
-        let answer: [UInt8] = try await ([.offer, .room].contains(request.kind) ? offers : peers).send(
-            request.encoded, attachment: request.bytes, to: id)
+        let answer: Payload = try await ([.offer, .room].contains(request.kind) ? offers : peers).send(
+            request.encoded, attachment: request.attachment, to: id)
         speeds.note(request.bytes.count, to: id, took: loop.now - began, now: loop.now)
         return answer
     }
@@ -178,13 +192,17 @@ final class ContentCopies {
     /// - Parameters:
     ///   - holders: the nodes that already have the blob.
     ///   - isRepair: if true, nodes that are being emptied of job data get no new copy.
+    ///   - announced: the digest that the bytes must have.
     func store(
-        _ bytes: [UInt8], copies: Int, besides holders: [NodeID] = [], as contentClass: ContentClass, for job: Job,
-        pieces: [ContentPiece] = [], stripe: Int = 0, isRepair: Bool = false
+        _ content: Payload, copies: Int, besides holders: [NodeID] = [], as contentClass: ContentClass, for job: Job,
+        pieces: [ContentPiece] = [], stripe: Int = 0, isRepair: Bool = false, announced: ContentDigest? = nil
     ) async throws(CoterieError) -> Blob {
-        let digest = try await ContentCopies.digest(of: bytes, on: loop)
-        var blob = Blob(digest: digest, size: bytes.count, holders: [])
-        var request = ContentRequest(.put, blob, bytes: bytes, as: contentClass)
+        var request: ContentRequest = try await .put(naming: content, on: loop)
+        var blob: Blob = request.blob
+        let digest: ContentDigest = blob.digest
+        guard digest == announced ?? digest else { throw ContentCopies.wrongPieces }
+        request.contentClass = contentClass
+        if view.level < FeatureLevel.blobChecksums { request.checksum = nil }
         request.pieces = pieces.map { ContentPiece($0.digest, offset: $0.offset, count: $0.count) }
         let isSpread: Bool = stripe > 0 && view.level >= FeatureLevel.contentSharing
         let all: [NodeID] =
@@ -193,6 +211,7 @@ final class ContentCopies {
         let nodes: [NodeID] = all.filter {
             !holders.contains($0) && (!isRepair || view.stores[$0]?.keepsCopies == true)
         }
+        if nodes.prefix(copies).contains(where: peers.isRemote) { request.attachment = await content.packed(on: loop) }
         let chain: [NodeID] = isSpread && nodes.count >= copies ? nodes.prefix(copies).filter { $0 != node } : []
         let relayed: LoopFuture<[NodeID: [UInt8]]>? =
             chain.count < 2 ? nil : LoopFuture(on: loop) { await self.relay(request, through: chain, for: job) }
@@ -281,13 +300,13 @@ final class ContentCopies {
     }
 
     func fetch(_ blob: Blob, for job: Job) async throws(CoterieError) -> [UInt8] {
-        try await fetch(ContentRequest(.get, blob), for: job)
+        try await fetch(ContentRequest(.get, blob), for: job).bytes
     }
 
     /// Fetches a blob. Asks every live node if necessary, because the holders that a client knows may be out of date.
-    func fetch(_ request: ContentRequest, for job: Job) async throws(CoterieError) -> [UInt8] {
+    func fetch(_ request: ContentRequest, for job: Job) async throws(CoterieError) -> Payload {
         for id in candidates(for: request.blob.digest, preferred: request.blob.holders) {
-            if let bytes = try? await send(request, to: id, for: job) { return bytes }
+            if let answer = try? await exchange(request, with: id, for: job) { return answer }
         }
         throw unreachable
     }
@@ -344,13 +363,5 @@ final class ContentCopies {
         throw CoterieError(
             .notFound, "a part of the data of gather \(record.id) is lost: every member has answered, and none has it",
             hint: "run its scatter command again, or reset and start a former node that still has its disk")
-    }
-
-    static func digest(of bytes: [UInt8], on loop: EventLoop) async throws(CoterieError) -> ContentDigest {
-        let hash: @Sendable () -> ContentDigest? = { try? ContentHasher.digest(of: bytes) }
-        guard let digest = bytes.count < 64 << 10 ? hash() : await loop.blocking(hash) else {
-            throw CoterieError(.failed, "cannot compute hashes")
-        }
-        return digest
     }
 }

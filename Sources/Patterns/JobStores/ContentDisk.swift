@@ -31,6 +31,8 @@ final class ContentDisk {
     }
 
     let budget: Int
+    /// Emptied when transfers pause.
+    var frames: RecentFrames = RecentFrames()
     private let loop: EventLoop
     private let directory: String
     private var files: [UInt64: [String: File]] = [:]
@@ -151,6 +153,7 @@ final class ContentDisk {
     func restIfIdle() {
         guard let last = transferredAt, loop.now - last > .seconds(2) else { return }
         transferredAt = nil
+        frames = RecentFrames()
         loop.blocking(trimHeap) { _ in }
     }
 

@@ -39,18 +39,18 @@ extension ContentCopies {
             let holders: [NodeID] = linked[number].holders
             guard let bytes = try? await fetch(blobs[number], for: source) else { continue }
             linked[number].holders += try await store(
-                bytes, copies: copies - holders.count, besides: holders, as: .result, for: job
+                Payload(bytes), copies: copies - holders.count, besides: holders, as: .result, for: job
             ).holders
         }
         return linked.filter { $0.holders.count >= copies }
     }
 
     /// Answers a client's `get`. If the blob holds references to reused results, the answer has the results themselves.
-    func fetchResolved(_ request: ContentRequest, for job: Job) async throws(CoterieError) -> [UInt8] {
-        let bytes: [UInt8] = try await fetch(request, for: job)
+    func fetchResolved(_ request: ContentRequest, for job: Job) async throws(CoterieError) -> Payload {
+        let stored: Payload = try await fetch(request, for: job)
         var references: [ResultReference]
         do {
-            guard let all = try [ResultReference](decoding: bytes, ofJob: job.key) else { return bytes }
+            guard let all = try [ResultReference](decoding: stored.bytes, ofJob: job.key) else { return stored }
             references = all
         } catch { throw CoterieError(.failed, "the list of reused results cannot be read: \(error)") }
         if let shards = request.shards.ranges.first { references.removeAll { !shards.contains($0.head.shard) } }
@@ -66,7 +66,7 @@ extension ContentCopies {
             }
         }
         guard !bodies.contains(nil) else { throw unreachable }
-        return references.resolved(with: bodies.compactMap { $0 })
+        return Payload(references.resolved(with: bodies.compactMap { $0 }))
     }
 
     /// Answers a request for slices of blobs. For each slice, the answer says whether this node has it, followed by its

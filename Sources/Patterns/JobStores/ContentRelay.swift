@@ -27,7 +27,7 @@ extension ContentCopies {
         var put: ContentRequest = put
         (put.key, put.owner, put.node, put.relay) = (job.key, job.owner, first, Array(nodes.dropFirst()))
         let began: MonotonicTime = loop.now
-        let answer: [UInt8] = (try? await relays.send(put.encoded, attachment: put.bytes, to: first)) ?? []
+        let answer: [UInt8] = (try? await relays.send(put.encoded, attachment: put.attachment, to: first).bytes) ?? []
         for (id, byte) in zip(nodes, answer) where byte != ContentCopies.notStored {
             speeds.note(put.bytes.count, to: id, took: loop.now - began, now: loop.now)
         }

@@ -7,6 +7,9 @@ import Replicas
 import ScatterJobs
 
 extension ContentCopies {
+    static let wrongPieces: CoterieError = CoterieError(
+        .badInput, "the pieces do not make up the data that was announced")
+
     /// The nodes to ask for reusable data. Below feature level 3 only this node is asked, because older releases do not
     /// know these requests. Nodes that are being emptied of job data are left out, because reuse would add copies
     /// there.
@@ -36,7 +39,7 @@ extension ContentCopies {
         }
         if !found.holders.isEmpty, found.holders.count < copies, let bytes = try? await fetch(found, for: job) {
             let added: Blob? = try? await store(
-                bytes, copies: copies - found.holders.count, besides: found.holders, as: .input, for: job,
+                Payload(bytes), copies: copies - found.holders.count, besides: found.holders, as: .input, for: job,
                 pieces: pieces)
             found.holders += added?.holders ?? []
         }
@@ -75,12 +78,12 @@ extension ContentCopies {
         return bytes
     }
 
-    /// Reconstructs the blob of a `put` that omits pieces which the cluster already has, and verifies its digest.
+    /// Reconstructs the blob of a `put` that omits pieces which the cluster already has.
     func complete(_ put: ContentRequest, for job: Job) async throws(CoterieError) -> [UInt8] {
         let omitted: [UInt8] = try await recall(put.pieces.filter(\.isOmitted), for: job)
-        guard let blob = put.pieces.blob(remainder: put.bytes, omitted: omitted),
-            try await ContentCopies.digest(of: blob, on: loop) == put.blob.digest
-        else { throw CoterieError(.badInput, "the pieces do not make up the data that was announced") }
+        guard let blob = put.pieces.blob(remainder: put.bytes, omitted: omitted) else {
+            throw ContentCopies.wrongPieces
+        }
         return blob
     }
 }

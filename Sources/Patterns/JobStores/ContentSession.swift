@@ -41,16 +41,14 @@ final class ContentSession: StoreSession {
         authority.jobOwner.isEmpty ? nil : StreamQuota(client: authority, streams: ContentSession.streamLimit)
     }
 
-    func answer(_ payload: [UInt8], attachment: [UInt8]) async throws(CoterieError) -> [UInt8] {
-        let request = try ContentRequest(received: payload, attachment: attachment)
+    func answer(_ payload: [UInt8], attachment: Payload) async throws(CoterieError) -> Payload {
+        var request = try ContentRequest(received: payload, attachment: attachment.bytes)
+        request.attachment = attachment
         guard let (id, key) = job else {
             guard request.node == copies.node else {
                 throw CoterieError(.unavailable, "another node has taken its address")
             }
-            if request.kind == .put, try await ContentCopies.digest(of: request.bytes, on: loop) != request.blob.digest
-            {
-                throw CoterieError(.failed, "the data was damaged on its way")
-            }
+            if request.kind == .put { try await request.checkIntact(on: loop) }
             return try await copies.serveLocally(request)
         }
         guard let record = copies.view.jobs[id], record.key == key else {
@@ -58,9 +56,13 @@ final class ContentSession: StoreSession {
         }
         if request.cache != .absent {
             guard request.blob == .absent else { throw CoterieError(.notFound, "the result is no longer in the cache") }
-            return request.cache.emptyAnswer
+            return Payload(request.cache.emptyAnswer)
         }
-        if request.source != 0 { return try await answer(aboutSource: request, of: record) }
+        if request.source != 0 { return Payload(try await answer(aboutSource: request, of: record)) }
+        return try await answer(request, of: record)
+    }
+
+    private func answer(_ request: ContentRequest, of record: ScatterJob) async throws(CoterieError) -> Payload {
         let owner: ContentCopies.Job = copies.job(record)
         let count = ContentPlan.copies(of: record.spec, members: copies.view.members)
         // Only the job's owner may reuse data. The job's pods must not reach the data of the owner's other jobs.
@@ -71,41 +73,42 @@ final class ContentSession: StoreSession {
             var request: ContentRequest = request
             if let borrowed = record.borrowedBlob(request.blob.digest) { request.blob.holders = borrowed.holders }
             return try await copies.fetchResolved(request, for: owner)
-        case .slices: return try await copies.fetch(slicesIn: request, of: record)
+        case .slices: return Payload(try await copies.fetch(slicesIn: request, of: record))
         case .put:
-            var bytes: [UInt8] = request.bytes
+            var content: Payload = request.attachment
             if request.omitsPieces {
                 guard mayReuse else { throw notOwner }
-                bytes = try await copies.complete(request, for: owner)
+                content = Payload(try await copies.complete(request, for: owner))
             }
             let blob = try await copies.store(
-                bytes, copies: count, as: contentClass(of: request, size: bytes.count, for: record), for: owner,
+                content, copies: count, as: contentClass(of: request, size: content.bytes.count, for: record),
+                for: owner,
                 pieces: request.pieces,
-                stripe: request.stripe)
+                stripe: request.stripe, announced: request.omitsPieces ? request.blob.digest : nil)
             if request.contentClass == .result { remember(blob) }
-            return blob.encoded
+            return Payload(blob.encoded)
         case .reuse, .offer:
             let answer: OfferAnswer =
                 mayReuse ? await copies.offer(request.blob, pieces: request.pieces, copies: count, for: owner) : .absent
-            return request.kind == .offer ? answer.encoded : answer.blob?.encoded ?? []
+            return Payload(request.kind == .offer ? answer.encoded : answer.blob?.encoded ?? [])
         case .recall:
             guard mayReuse else { throw notOwner }
-            return try await copies.recall(request.pieces, for: owner)
+            return Payload(try await copies.recall(request.pieces, for: owner))
         case .discard:
             guard let blob = results.last(where: { $0.digest == request.blob.digest }) else {
                 throw CoterieError(.notAllowed, "only nodes remove job data that was not just stored")
             }
             await copies.discard(blob, for: owner)
-            return []
+            return Payload()
         case .locate:
             try await copies.locate(request, of: record)
-            return []
+            return Payload()
         case .lookUp:
             try requireRoot(of: record)
             guard let lookup = try? CacheRequest(encoded: request.bytes) else {
                 throw CoterieError(.badInput, "malformed question to the cache")
             }
-            return try await cache.answer(lookup, for: record).encoded
+            return Payload(try await cache.answer(lookup, for: record).encoded)
         case .record, .outline: throw CoterieError(.badInput, "the request names no source")
         case .makeRoom, .room, .confirm: throw CoterieError(.notAllowed, "only nodes ask each other to make room")
         case .link: throw CoterieError(.notAllowed, "only nodes ask each other for reused results")
@@ -147,7 +150,7 @@ final class ContentSession: StoreSession {
         case .get:
             var request: ContentRequest = request
             if request.blob.holders.isEmpty { request.blob = try blobs(of: source)[request.blob.digest] }
-            return try await copies.fetchResolved(request, for: copies.job(source))
+            return try await copies.fetchResolved(request, for: copies.job(source)).bytes
         case .outline:
             return try await copies.outline(request.blob.digest, among: blobs(of: source), of: copies.job(source))
         case .link:

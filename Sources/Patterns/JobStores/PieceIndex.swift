@@ -30,7 +30,6 @@ struct PieceIndex {
 
     /// Once the index has this many entries, only large pieces are added. An entry takes about 120 bytes of memory.
     private static let smallLimit = 300_000
-    private static let largeBytes = 256 << 10
 
     /// The locations of each piece, keyed by the first 64 bits of its digest.
     private var places: [UInt64: [Place]] = [:]
@@ -38,7 +37,7 @@ struct PieceIndex {
 
     mutating func add(_ pieces: [ContentPiece], of blob: StoredBlob) {
         guard blob.pieces.isEmpty, !blob.jobs.isEmpty, pieces.fit(into: blob.size) else { return }
-        for piece in pieces where count < PieceIndex.smallLimit || piece.count >= PieceIndex.largeBytes {
+        for piece in pieces where count < PieceIndex.smallLimit || piece.count >= ContentPiece.indexedBytes {
             let word: UInt64 = piece.digest.word(0)
             // Index a piece only once per blob. Repeats are common, because an archive often contains equal files.
             guard places[word]?.last?.blob !== blob else { continue }

@@ -212,7 +212,7 @@ final class ResultCache {
             request.kind = .outline
             request.source = source.key
         }
-        guard let bytes = try? await copies.fetch(request, for: source),
+        guard let bytes = try? await copies.fetch(request, for: source).bytes,
             let results = await copies.loop.blocking({
                 try? ResultReference.reusable(in: bytes, digest: blob.digest, ofJob: source.key)
             })
@@ -248,7 +248,7 @@ final class ResultCache {
     private func store(_ bytes: [UInt8], as contentClass: ContentClass, for job: ScatterJob) async throws(CoterieError)
         -> Blob
     {
-        try await copies.store(bytes, copies: count(for: job), as: contentClass, for: copies.job(job))
+        try await copies.store(Payload(bytes), copies: count(for: job), as: contentClass, for: copies.job(job))
     }
 
     private func count(for job: ScatterJob) -> Int { ContentPlan.copies(of: job.spec, members: copies.view.members) }

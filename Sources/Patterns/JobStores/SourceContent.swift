@@ -35,7 +35,7 @@ struct SourceBlobs {
 
 extension ContentCopies {
     private static func hash(_ bytes: ArraySlice<UInt8>) -> ContentDigest? {
-        try? ContentHasher.digest(of: Array(bytes))
+        try? ContentHasher.digest(ofSlice: bytes)
     }
 
     private static let unreadable: CoterieError = CoterieError(.failed, "the results of a source cannot be read")
@@ -62,11 +62,11 @@ extension ContentCopies {
     func outline(_ digest: ContentDigest, among blobs: SourceBlobs, of source: Job) async throws(CoterieError)
         -> [UInt8]
     {
-        let answer: [UInt8] = try await fetch(ContentRequest(.outline, blobs[digest]), for: source)
+        let answer: [UInt8] = try await fetch(ContentRequest(.outline, blobs[digest]), for: source).bytes
         guard let references = try? [ResultReference](decoding: answer, ofJob: source.key) else { return answer }
         var originals: [ContentDigest: [Int: ResultOutline]] = [:]
         for (digest, wanted) in Dictionary(grouping: references.compactMap(\.slice), by: \.digest) {
-            let answer: [UInt8] = try await fetch(ContentRequest(.outline, blobs[digest]), for: source)
+            let answer: [UInt8] = try await fetch(ContentRequest(.outline, blobs[digest]), for: source).bytes
             guard let all = try? ResultOutline.decode(answer) else { throw ContentCopies.unreadable }
             let offsets: Set<Int> = Set(wanted.map(\.offset))
             originals[digest] = Dictionary(all.filter { offsets.contains($0.offset) }.map { ($0.offset, $0) }) { $1 }

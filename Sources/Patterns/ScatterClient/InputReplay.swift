@@ -6,21 +6,29 @@ import ScatterJobs
 import Security
 
 struct InputReplay {
-    /// The digests of the segments that have been cut so far, in order.
-    private(set) var digests: [ContentDigest] = []
+    /// The digests of the segments that have been cut so far, in order. Nil while a segment is being stored.
+    private var digests: [ContentDigest?] = []
 
-    /// Records the next segment. Returns false if the job already has it.
-    mutating func isNew(_ segment: [UInt8], for job: ScatterJob) throws(CoterieError) -> Bool {
-        digests.append(try InputReplay.digest(of: segment))
-        try check(job, from: digests.count - 1, isComplete: false)
+    /// Counts the next segment. Returns false if the job already has one in its place.
+    mutating func addSegment(to job: ScatterJob) throws(CoterieError) -> Bool {
+        digests.append(nil)
+        try check(job, from: digests.count, isComplete: false)
         return digests.count > job.input.count
+    }
+
+    /// Records the digest of a segment, and throws if the job has another.
+    mutating func note(_ digest: ContentDigest, ofSegment number: Int, in job: ScatterJob) throws(CoterieError) {
+        digests[number] = digest
+        try check(job, from: number, isComplete: false)
     }
 
     /// Throws if the job's segments differ from these.
     /// - Parameter isComplete: the input has no more segments.
     func check(_ job: ScatterJob, from start: Int = 0, isComplete: Bool) throws(CoterieError) {
         let both: Int = min(digests.count, job.input.count)
-        if let other = (min(start, both)..<both).first(where: { digests[$0] != job.input[$0].blob.digest }) {
+        if let other = (min(start, both)..<both).first(where: {
+            digests[$0] != nil && digests[$0] != job.input[$0].blob.digest
+        }) {
             throw InputReplay.conflict(job, "differs after byte \(other > 0 ? job.input[other - 1].endByte : 0)")
         }
         if job.inputEnded, digests.count > job.input.count { throw InputReplay.conflict(job, "is shorter") }

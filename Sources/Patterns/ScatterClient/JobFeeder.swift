@@ -119,6 +119,9 @@ public final class JobFeeder {
         try sealSoon()
     }
 
+    /// Changes the size of the shards that are cut from now on.
+    package func resizeShards(to bytes: Int) { sharder.resize(to: UInt64(bytes)) }
+
     private func refuseDoubts() throws(CoterieError) {
         if handle.job.spec.strict, let doubt = sharder.warnings.first { throw CoterieError(doubt: doubt.description) }
     }
@@ -159,7 +162,7 @@ public final class JobFeeder {
         }
         // The cluster checks a feed command's position only if the command has segments. A replay therefore ends with
         // an empty segment, so that the cluster checks that both uploads have the same length.
-        if replay != nil, sealedCount > 0, bytes.isEmpty, shards.isEmpty { try seal(upTo: position) }
+        if replay != nil, sealedCount > 0, bytes.isEmpty, shards.isEmpty { try await sealComparing() }
         while !bytes.isEmpty || !shards.isEmpty { try await sealWhenThereIsRoom() }
         try replay?.check(handle.job, isComplete: true)
         if fromRoot == nil {
@@ -227,8 +230,7 @@ public final class JobFeeder {
             guard hasRoom, !isBulk || now - since >= JobFeeder.bulkDelay else {
                 return sealLate(after: .milliseconds(10), since: since)
             }
-            // `seal` throws only during a replay, and a replay never starts this timer.
-            try? seal(upTo: isBulk && cutter.boundary > sealed.endByte ? cutter.boundary : position)
+            upload(seal(upTo: isBulk && cutter.boundary > sealed.endByte ? cutter.boundary : position))
             if !shards.isEmpty { sealLate(after: .milliseconds(10), since: now) }
         }
     }
@@ -240,10 +242,18 @@ public final class JobFeeder {
         }
         while !hasRoom, failure == nil { await progressed.wait() }
         if let failure { throw failure }
-        if !bytes.isEmpty || !shards.isEmpty { try seal(upTo: position) }
+        if !bytes.isEmpty || !shards.isEmpty { try await sealComparing() }
     }
 
-    private func seal(upTo end: Int) throws(CoterieError) {
+    /// Seals all input so far. In a replay, a segment that the job has already is only compared.
+    private func sealComparing() async throws(CoterieError) {
+        let segment: OutgoingBlob = seal(upTo: position)
+        guard try replay?.addSegment(to: handle.job) == false else { return upload(segment) }
+        let digest: ContentDigest = try await segment.name(on: handle.loop).digest
+        try replay?.note(digest, ofSegment: sealedCount - 1, in: handle.job)
+    }
+
+    private func seal(upTo end: Int) -> OutgoingBlob {
         timer.stop()
         let size: Int = end - sealed.endByte
         let cut = Array(shards.prefix(InputBlob.shardLimit).prefix { $0.end <= end })
@@ -261,7 +271,11 @@ public final class JobFeeder {
         (sealed.endByte, sealed.endShard) = (end, sealed.endShard + cut.count)
         sealed.cutByte = cut.last.map { Int($0.end) } ?? sealed.cutByte
         sealedCount += 1
-        guard try replay?.isNew(blob, for: handle.job) ?? true else { return }
+        return outgoing
+    }
+
+    /// Starts to store the segment that was sealed last.
+    private func upload(_ outgoing: OutgoingBlob) {
         let number: Int = sealedCount - 1
         let stored = LoopFuture(on: handle.loop) { [self] () throws(CoterieError) -> Blob in
             try await handle.store(outgoing) { () throws(CoterieError) in try await awaitTurn(of: number) }
@@ -297,6 +311,7 @@ public final class JobFeeder {
                 feed.segments.isEmpty || next.blob.isReady
             {
                 next.segment.blob = try await next.blob.value()
+                try replay?.note(next.segment.blob.digest, ofSegment: next.number, in: handle.job)
                 feed.segments.append(next.segment)
                 storing.popFirst()
             }

@@ -21,19 +21,23 @@ struct OutgoingBlob: Sendable {
     /// A number from 1 that selects the nodes that store the blob. Blobs with the same number go to the same nodes.
     var stripe: Int
 
-    /// The `put` request with all bytes, their digest, and the digests of the pieces. Blocks while it hashes.
-    fileprivate func request() throws(SecurityError) -> ContentRequest {
-        let digest: ContentDigest = try ContentHasher.digest(of: bytes)
-        var put = ContentRequest(.put, Blob(digest: digest, size: bytes.count, holders: []), bytes: bytes)
-        put.stripe = bytes.count < OutgoingBlob.spreadBytes ? 0 : stripe
-        for range in pieces {
-            let hasher = try ContentHasher()
-            try bytes[range].withUnsafeBytes { piece in
-                Result { () throws(SecurityError) in try hasher.update(piece) }
-            }.get()
-            put.pieces.append(ContentPiece(try hasher.finish(), offset: range.lowerBound, count: range.count))
+    /// Whether large pieces make up most of the blob. Nodes index all of those, so they lack a blob of which they know none.
+    fileprivate var isToldByPieces: Bool {
+        2 * pieces.reduce(0) { $0 + ($1.count >= ContentPiece.indexedBytes ? $1.count : 0) } > bytes.count
+    }
+
+    nonisolated(nonsending) fileprivate func digests(of ranges: [Range<Int>], on loop: EventLoop)
+        async throws(CoterieError) -> [ContentDigest]
+    {
+        let digests: [ContentDigest]? = await loop.blocking {
+            try? ranges.map { try ContentHasher.digest(ofSlice: bytes[$0]) }
         }
-        return put
+        guard let digests else { throw CoterieError(.failed, "cannot compute hashes") }
+        return digests
+    }
+
+    nonisolated(nonsending) func name(on loop: EventLoop) async throws(CoterieError) -> Blob {
+        Blob(digest: try await digests(of: [bytes.indices], on: loop)[0], size: bytes.count, holders: [])
     }
 }
 
@@ -45,13 +49,22 @@ extension JobHandle {
         guard blob.bytes.count >= OutgoingBlob.offeredBytes else {
             return try await store(ContentRequest(.put, bytes: blob.bytes), turn: turn)
         }
-        guard let put = await loop.blocking({ try? blob.request() }) else {
-            throw CoterieError(.failed, "cannot compute hashes")
-        }
+        var put = ContentRequest(.put, bytes: blob.bytes)
+        put.stripe = blob.bytes.count < OutgoingBlob.spreadBytes ? 0 : blob.stripe
+        let isExpected: Bool = wasLastBlobKnown
+        if isExpected || !blob.isToldByPieces { put.blob = try await blob.name(on: loop) }
         // After a blob that the cluster already had, the next one is usually known too, so first offer it without the
         // digests of its pieces.
-        if wasLastBlobKnown, let stored = try await adopt(put.blob) { return stored }
-        let answer: OfferAnswer = try await offer(put.blob, pieces: put.pieces)
+        if isExpected, let stored = try await adopt(put.blob) { return stored }
+        put.pieces = zip(try await blob.digests(of: blob.pieces, on: loop), blob.pieces).map {
+            ContentPiece($0, offset: $1.lowerBound, count: $1.count)
+        }
+        var answer: OfferAnswer = try await offer(put.blob, pieces: put.pieces)
+        // The node names a new blob itself, so the whole blob is hashed here only if the cluster may have it.
+        if put.blob == .absent, hasOldNode || answer.known.contains(true) {
+            put.blob = try await blob.name(on: loop)
+            answer = try await offer(put.blob, pieces: put.pieces)
+        }
         wasLastBlobKnown = answer.blob != nil
         if let stored = answer.blob { return stored }
         if answer.known.count == put.pieces.count, answer.known.contains(true) {

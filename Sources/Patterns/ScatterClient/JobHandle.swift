@@ -88,14 +88,17 @@ public final class JobHandle {
         onFailure: (CoterieError) async throws(CoterieError) -> Void = { _ in }
     ) async throws(CoterieError) -> Value {
         let began = loop.now
+        // One failure proves no outage: this process may have stood still, waiting for the reader of its output.
+        var hasFailed: Bool = false
         while true {
             try checkOpen()
             do { return try await attempt() } catch {
                 try checkOpen()
                 guard error.isTransient else { throw error.code == .notFound ? deletionReason ?? error : error }
-                if let timeout, loop.now - began > timeout {
+                if let timeout, hasFailed, loop.now - began > timeout {
                     throw CoterieError(.deadline, error.message, hint: error.hint)
                 }
+                hasFailed = true
                 try await onFailure(error)
                 await loop.sleep(.milliseconds(100))
             }

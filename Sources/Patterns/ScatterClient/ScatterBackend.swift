@@ -67,7 +67,7 @@ public final class ClusterBackend: ScatterBackend {
     }
 
     public func content(_ request: ContentRequest) async throws(CoterieError) -> [UInt8] {
-        try await store.send(request.encoded, attachment: request.bytes, isRedundant: request.omitsPieces)
+        try await store.send(request.encoded, attachment: request.bytes)
     }
 
     public func watch(_ onChange: @escaping (Int?) -> Void) {

@@ -13,7 +13,7 @@ public enum ResultDoubt: Sendable {
         "the program did not wait for input after this answer, so a surplus line could not have been noticed; use --tagged"
 
     public init?(standardError: [UInt8]) {
-        let lines: [ArraySlice<UInt8>] = standardError.split(separator: 10)
+        let trimmed: ArraySlice<UInt8>? = standardError.lastIndex { $0 != 10 }.map { standardError[...$0] }
         func ends(_ line: ArraySlice<UInt8>?, with text: String) -> Bool {
             line?.suffix(text.utf8.count).elementsEqual(text.utf8) ?? false
         }
@@ -22,11 +22,24 @@ public enum ResultDoubt: Sendable {
             ends(line, with: ": command not found")
                 || ends(line, with: ": not found") && ends(line.prefix { $0 != UInt8(ascii: ":") }, with: "sh")
         }
-        if ends(lines.last, with: LegacyWording.killedProcesses) {
+        func hasMissingProgram() -> Bool {
+            var start: Int = 0
+            while start < standardError.count {
+                let end: Int = standardError.withUnsafeBytes { $0.find(10, from: start) } ?? standardError.count
+                if end > start, standardError[end - 1] == UInt8(ascii: "d"),
+                    isMissingProgram(standardError[start..<end])
+                {
+                    return true
+                }
+                start = end + 1
+            }
+            return false
+        }
+        if ends(trimmed, with: LegacyWording.killedProcesses) {
             self = .killedProcesses
-        } else if ends(lines.last, with: ResultDoubt.uncheckedNotice) {
+        } else if ends(trimmed, with: ResultDoubt.uncheckedNotice) {
             self = .uncheckedAnswer
-        } else if lines.contains(where: isMissingProgram) {
+        } else if hasMissingProgram() {
             self = .missingProgram
         } else {
             return nil

@@ -37,3 +37,23 @@ public struct ShardSizing: Sendable {
 
     private static func powerOfTwo(upTo limit: Int) -> Int { 1 << (Int.bitWidth - 1 - limit.leadingZeroBitCount) }
 }
+
+/// Sizes the shards of a pipe that has paused. They are small after each pause, so that slow input gets its results
+/// soon, and grow while input flows.
+public struct ShardGrowth: Sendable {
+    public static let pause: TimeSpan = .milliseconds(500)
+    public static let smallestBytes: Int = 64 << 10
+
+    private let largestBytes: Int
+    /// The input since the last pause.
+    private var flowed: Int = 0
+
+    public init(_ sizing: ShardSizing) { largestBytes = sizing.longPipeBytes }
+
+    /// The size of the shards for the next `count` bytes, which came after a wait of `waited`.
+    public mutating func shardBytes(forNext count: Int, after waited: TimeSpan) -> Int {
+        if waited >= ShardGrowth.pause { flowed = 0 }
+        defer { flowed += count }
+        return max(min(flowed / 8, largestBytes), ShardGrowth.smallestBytes)
+    }
+}

@@ -19,7 +19,7 @@ public struct ShardRange: Hashable, Sendable {
 /// ``ScatterGatherSpec/Sharder/arguments`` leaves out the terminators. The last record may lack its terminator. The
 /// ranges depend only on the input, not on the chunks in which it arrives.
 public struct Sharder: Sendable {
-    private let kind: ScatterGatherSpec.Sharder
+    private var kind: ScatterGatherSpec.Sharder
     /// The number of input bytes seen so far.
     public private(set) var position: UInt64 = 0
     /// The number of shards emitted so far.
@@ -45,6 +45,9 @@ public struct Sharder: Sendable {
             boundaries = RecordBoundaries(limit: 0)
         }
     }
+
+    /// Changes the limit of a sharder that cuts by bytes. The open shard may already be larger.
+    public mutating func resize(to bytes: UInt64) { if case .bytes = kind { kind = .bytes(bytes) } }
 
     /// True if the sharder reads input at all.
     public static func readsInput(_ kind: ScatterGatherSpec.Sharder) -> Bool {

@@ -223,7 +223,8 @@ package struct EventsCommand: ParsableCommand {
             let place = Place(index: start)
             while true {
                 do {
-                    try await client.watch(.events(after: place.index, follows: follow)) { item in
+                    try await client.watch(.events(after: place.index, follows: follow), onMissed: writeWarning) {
+                        item in
                         place.note(item)
                         Invocation.showItem(item, human: EventsCommand.text)
                     }

@@ -1,59 +1,72 @@
 // Follows the logs of containers, and prints their lines.
 import Client
+import EventLoop
 import Model
 import Protocol
 import Wire
 
-/// Watches several logs at once, until all have ended. A container without a log is an error only if no container has
-/// one.
-package func watchAll(_ client: ClusterClient, _ watches: [(log: PodLogQuery, printer: LinePrinter)]) async throws {
-    var errors: [CoterieError] = []
-    var open = watches.count
-    if open == 0 { return }
-    await withCheckedContinuation { (continuation: CheckedContinuation<Void, Never>) in
-        for watch in watches {
-            _ = client.startWatch(
-                .podLog(watch.log), onItem: { watch.printer.show($0) },
-                onEnd: { error in
-                    if let error { errors.append(error) }
-                    open -= 1
-                    if open == 0 { continuation.resume() }
-                })
+/// Passes a log to `show` until it ends, and warns of lines that are missing.
+package func readLog(_ log: PodLogQuery, from client: ClusterClient, show: (LogLines) -> Void)
+    async throws(CoterieError)
+{
+    try await PodLogFeed(log, from: client).read { part in
+        switch part {
+        case .lines(let lines): show(lines)
+        case .missed(let what): writeWarning(what)
         }
     }
-    if errors.count == watches.count, let first = errors.first { throw first }
 }
 
-/// Prints the log lines of one container, and joins the parts of a long line.
+/// Prints several logs at once, until all have ended. A container without a log is an error only if no container has
+/// one. A log that breaks off always is.
+package func watchAll(_ client: ClusterClient, _ watches: [(log: PodLogQuery, printer: LinePrinter)]) async throws {
+    let reads: [LoopFuture<Void>] = watches.map { log, printer in
+        LoopFuture(on: client.loop) { () throws(CoterieError) in
+            try await readLog(log, from: client, show: printer.show)
+        }
+    }
+    var errors: [(error: CoterieError, hadBegun: Bool)] = []
+    for (read, watch) in zip(reads, watches) {
+        do { try await read.value() } catch { errors.append((error, watch.printer.hasShown)) }
+    }
+    if let failure = errors.first(where: { $0.hadBegun || errors.count == watches.count }) { throw failure.error }
+}
+
+/// Prints the log lines of one container.
 package final class LinePrinter {
-    private let prefix: String?
-    private let showsTimes: Bool
+    /// What precedes the members of each line with `--json`.
+    package var origin: JSONMembers
+    fileprivate private(set) var hasShown: Bool = false
     private let until: String?
-    private var isOpen = false
+    private var output: LogText
+    private var errors: LogText
 
     /// - Parameter until: lines from this time on are left out.
     package init(prefix: String?, showsTimes: Bool = false, until: String? = nil) {
-        self.prefix = prefix
-        self.showsTimes = showsTimes
+        origin = prefix.map { .pairs(["container": .string($0)]) } ?? []
+        output = LogText(origin: prefix, showsTimes: showsTimes)
+        errors = output
         self.until = until
     }
 
-    package func show(_ item: JSONValue) {
-        if let until, item.string("time") >= until { return }
-        guard !Invocation.options.json else {
-            guard let prefix, case .object(let members) = item else { return writeOut(item.text() + "\n") }
-            return writeOut(JSONValue.object(JSONMembers.pairs(["container": .string(prefix)]) + members).text() + "\n")
-        }
-        let time: String = showsTimes && !isOpen ? item.string("time") + " " : ""
-        show(text: Array((time + item.string("text")).utf8), isPartial: item["partial"] == .bool(true), to: 1)
+    package func show(_ all: LogLines) {
+        hasShown = true
+        let lines: LogLines = until == nil ? all : all.selected(by: LogPeriod(until: until))
+        guard Invocation.options.json else { return writeOut(output.bytes(of: lines)) }
+        writeOut(String(decoding: lines.documents(from: origin), as: UTF8.self))
     }
 
-    package func show(text: [UInt8], isPartial: Bool, to descriptor: Int32) {
-        var out: [UInt8] = []
-        if !isOpen, let prefix { out += Array("[\(prefix)] ".utf8) }
-        out += text
-        if !isPartial { out.append(10) }
-        isOpen = isPartial
-        if descriptor == 2 { writeErrorBytes(out) } else { writeOut(out) }
+    /// Prints each line as text on the stream to which the container has written it.
+    package func showApart(_ lines: LogLines) {
+        for line in lines {
+            var bytes: [UInt8] = []
+            if line.stream == .stdout {
+                output.append(line, to: &bytes)
+                writeOut(bytes)
+            } else {
+                errors.append(line, to: &bytes)
+                writeErrorBytes(bytes)
+            }
+        }
     }
 }

@@ -1,4 +1,5 @@
 // Keeps users' text from acting as commands for a terminal.
+import Wire
 
 package enum TerminalText {
     /// A placeholder for ESC in Coterie's own colour sequences, so that they survive the escaping of control
@@ -6,10 +7,10 @@ package enum TerminalText {
     static let colorMarker = "<color-\(UInt64.random(in: 0 ... .max))>"
 
     /// The text on one line, with all control characters escaped.
-    package static func line(_ text: String) -> String { escaped(text, keepsLayout: false) }
+    package static func line(_ text: String) -> String { ControlCharacters.escaped(text, keepsLayout: false) }
 
     /// The text with control characters escaped, except tabs and line endings.
-    package static func block(_ text: String) -> String { escaped(text, keepsLayout: true) }
+    package static func block(_ text: String) -> String { ControlCharacters.escaped(text, keepsLayout: true) }
 
     /// What to write to a terminal: the escaped text with our own colours.
     package static func bytes(_ text: String) -> [UInt8] {
@@ -26,33 +27,5 @@ package enum TerminalText {
         let parts = Array(text.utf8).split(separator: Array(colorMarker.utf8), omittingEmptySubsequences: false)
             .map { String(decoding: $0, as: UTF8.self) }
         return (parts.first ?? "") + parts.dropFirst().map(transform).joined()
-    }
-
-    /// Escapes control characters as JSON does, so that a JSON document keeps its meaning.
-    private static func escaped(_ text: String, keepsLayout: Bool) -> String {
-        guard text.unicodeScalars.contains(where: isControl) else { return text }
-        var out = ""
-        var rest = text.unicodeScalars[...]
-        while let scalar = rest.popFirst() {
-            let isLayout = scalar == "\n" || scalar == "\t" || scalar == "\r" && rest.first == "\n"
-            if !isControl(scalar) || keepsLayout && isLayout {
-                out.unicodeScalars.append(scalar)
-                continue
-            }
-            switch scalar {
-            case "\n": out += "\\n"
-            case "\t": out += "\\t"
-            case "\r": out += "\\r"
-            default: out += "\\u" + String(scalar.value + 0x10000, radix: 16).dropFirst()
-            }
-        }
-        return out
-    }
-
-    /// C0 and C1 controls, line separators, and the characters that reorder text.
-    private static func isControl(_ scalar: Unicode.Scalar) -> Bool {
-        let value = scalar.value
-        if value < 0xA0 { return value < 0x20 || value >= 0x7F }
-        return value >= 0x2028 && value <= 0x202E || value >= 0x2066 && value <= 0x2069
     }
 }

@@ -127,7 +127,7 @@ package struct ElectionObserve: ParsableCommand {
             let last = LastSeen()
             while true {
                 do {
-                    return try await client.watch(.election(name)) { item in
+                    return try await client.watch(.election(name), onMissed: writeWarning) { item in
                         // Print only a change of the holder or the fencing token. A renewal of the lease changes only
                         // the remaining time.
                         let key = [item["holder"] ?? .null, item["token"] ?? .null]

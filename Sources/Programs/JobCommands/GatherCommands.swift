@@ -108,6 +108,7 @@ private func follow(_ id: String, _ client: ClusterClient, _ loop: EventLoop, on
                     waiting?.resume(returning: error)
                     waiting = nil
                 })
+            handle?.onMissed(writeWarning)
         }
         if let end, end.code != .unavailable { throw end }
         if !GatherText.isOver(last) {

@@ -175,13 +175,18 @@ private final class LogPrinter {
     private func print(_ text: [UInt8], of source: Source) {
         let part: String = source.shard.map { "shard \($0)" } ?? "job"
         let place: String = source.node.isEmpty ? part : "\(part) on \(source.node)"
-        let printer = LinePrinter(prefix: source.stream == .stdout ? place + ", stdout" : place)
-        for line in ResultPrinter.lines(text) {
-            hasShown = true
-            printer.show([
-                "text": .string(TerminalText.block(line)), "shard": source.shard.map { JSONValue($0) } ?? .null,
-                "stream": .string(source.stream.rawValue),
-            ])
+        let origin: String = source.stream == .stdout ? place + ", stdout" : place
+        guard !text.isEmpty else { return }
+        hasShown = true
+        guard Invocation.options.json else { return writeOut(ShardMessages.text(of: text, prefix: "[\(origin)] ")) }
+        var out: String = ""
+        for line in ShardMessages.lines(of: text) {
+            let item: JSONValue = [
+                "container": .string(origin), "text": .string(line),
+                "shard": source.shard.map { JSONValue($0) } ?? .null, "stream": .string(source.stream.rawValue),
+            ]
+            out += item.text() + "\n"
         }
+        writeOut(out)
     }
 }

@@ -84,7 +84,9 @@ final class ResultPrinter {
         headerWarning = results.headerWarning
         if isMerged, let merged = try await results.merged() {
             headerWarning = results.headerWarning
-            if merged.head.state == .done { show(try await merged.standardError(), of: "merge", on: merged.head.node) }
+            if merged.head.state == .done {
+                await show(try await merged.standardError(), of: "merge", on: merged.head.node)
+            }
             files.add(merge: merged.head)
             if let folder = display.folder {
                 try await merged.installFiles(in: folder, isMerge: true, on: display.loop)
@@ -185,11 +187,11 @@ final class ResultPrinter {
             // skipped here for those, unless it is too long to be quoted in full.
             let isInReport =
                 head.state != .done && failuresSeen <= GatherReport.told
-                && text.count { $0 == 10 } <= GatherReport.lines
-                && text.count <= GatherFailure.standardErrorBytes && display.follows
+                && text.count <= GatherFailure.standardErrorBytes && text.count { $0 == 10 } <= GatherReport.lines
+                && display.follows
             if !isInReport {
                 try await flush()
-                show(text, of: "shard \(head.shard)", on: head.node)
+                await show(text, of: "shard \(head.shard)", on: head.node)
             }
             hasMissingProgram = hasMissingProgram || ResultDoubt(standardError: text) == .missingProgram
         }
@@ -199,22 +201,14 @@ final class ResultPrinter {
         hasClash = clash != nil
     }
 
-    private func show(_ standardError: [UInt8], of part: String, on node: String) {
+    private func show(_ standardError: [UInt8], of part: String, on node: String) async {
         guard !standardError.isEmpty else { return }
         line.clear()
-        writeError(ResultPrinter.lines(standardError).map { "[\(part) on \(node)] \($0)" }.joined(separator: "\n"))
-    }
-
-    /// Splits standard error into lines. A line that was redrawn with carriage returns, as by a progress bar, keeps
-    /// only its last state.
-    static func lines(_ standardError: [UInt8]) -> [String] {
-        let lines = standardError.dropLast(standardError.last == 10 ? 1 : 0).split(
-            separator: 10, omittingEmptySubsequences: false)
-        let cut =
-            standardError.count >= AttemptFacts.errorLimit
-            ? ["(only the last \(AttemptFacts.errorLimit >> 20) MiB is kept)"] : []
-        return standardError.isEmpty
-            ? [] : cut + lines.map { String(decoding: $0.split(separator: 13).last ?? [], as: UTF8.self) }
+        ProgressLine.makeRoom()
+        let text: [UInt8] = ShardMessages.text(of: standardError, prefix: "[\(part) on \(node)] ")
+        // A pipe's reader may pause, and the job would lose a client whose loop waits for it. A terminal also has the
+        // progress line, which must not be drawn meanwhile.
+        if isTerminal(2) { writeErrorBytes(text) } else { await display.loop.blocking { writeErrorBytes(text) } }
     }
 
     // MARK: - Standard output

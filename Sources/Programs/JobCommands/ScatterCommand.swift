@@ -94,11 +94,12 @@ package struct ScatterCommand: ParsableCommand {
         // The input is first read here, after the cluster has answered, so that none is consumed if there is no
         // cluster.
         var (spec, begun): (ScatterGatherSpec, [UInt8]) = (spec, [])
+        var hasPaused: Bool = false
         let sizing = ShardSizing(spec, clusterSlots: support.slots)
         if plan.sharder == nil, spec.fromJob != nil {
             spec.sharder = .bytes(UInt64(sizing.longPipeBytes))
         } else if plan.sharder == nil {
-            (spec.sharder, begun) = await loop.blocking { plan.chooseSharder(sizing) }
+            (spec.sharder, begun, hasPaused) = await loop.blocking { plan.chooseSharder(sizing) }
         }
         guard support.isDurable else { return try await submitLegacyJob(spec, plan, begun, support, client, loop) }
         var request = try await api.request(for: spec, template: templateFile, in: support) {
@@ -107,6 +108,8 @@ package struct ScatterCommand: ParsableCommand {
         let keepsCopy = support.isPool && !plan.isRegularFile
         (request.input, request.files) = (try plan.open(spec, begun: begun, keepsCopy: keepsCopy, on: loop), files)
         request.leavesSharderOpen = plan.sharder == nil
+        // A pool may need the job again, with the same shards.
+        if hasPaused, !support.isPool { request.growth = ShardGrowth(sizing) }
         request.readsAhead = true
         request.dialsAhead = support.holdsEarlyStreams && submission.name == nil
         var display = try JobDisplay(output, client: client, loop: loop)

@@ -61,25 +61,28 @@ struct ScatterInput: Sendable {
 
     /// Chooses the shard size from the size of the input. A pipe has no known size, so its beginning is read to see
     /// whether it ends soon. The bytes read are returned as `begun`. This call blocks.
-    func chooseSharder(_ sizing: ShardSizing) -> (ScatterGatherSpec.Sharder, begun: [UInt8]) {
+    func chooseSharder(_ sizing: ShardSizing) -> (ScatterGatherSpec.Sharder, begun: [UInt8], hasPaused: Bool) {
         func sharder(for size: Int) -> ScatterGatherSpec.Sharder { .bytes(UInt64(sizing.shardBytes(ofInput: size))) }
         var info = stat()
-        guard path.map({ stat($0, &info) }) ?? fstat(0, &info) == 0 else { return (.bytes(1 << 20), []) }
+        guard path.map({ stat($0, &info) }) ?? fstat(0, &info) == 0 else { return (.bytes(1 << 20), [], false) }
         if info.st_mode & S_IFMT == S_IFREG {
             let beginning: [UInt8] = beginningOfFile()
-            return (sharder(for: ScatterInput.plainSize(of: Int(info.st_size), beginning: beginning)), [])
+            return (sharder(for: ScatterInput.plainSize(of: Int(info.st_size), beginning: beginning)), [], false)
         }
         var (begun, piece): ([UInt8], [UInt8]) = ([], Array(repeating: 0, count: 64 << 10))
+        let pause = Int32(ShardGrowth.pause.milliseconds)
         var entry = pollfd(fd: 0, events: Int16(POLLIN), revents: 0)
-        while path == nil, begun.count < 16 << 20, poll(&entry, 1, begun.isEmpty || sizing.isRepeatable ? -1 : 500) > 0
+        while path == nil, begun.count < 16 << 20,
+            poll(&entry, 1, begun.isEmpty || sizing.isRepeatable ? -1 : pause) > 0
         {
             let count = read(0, &piece, piece.count)
             guard count > 0 else {
-                return (sharder(for: ScatterInput.plainSize(of: begun.count, beginning: begun)), begun)
+                return (sharder(for: ScatterInput.plainSize(of: begun.count, beginning: begun)), begun, false)
             }
             begun += piece[..<count]
         }
-        return (.bytes(begun.count < 16 << 20 ? 64 << 10 : UInt64(sizing.longPipeBytes)), begun)
+        guard begun.count < 16 << 20 else { return (.bytes(UInt64(sizing.longPipeBytes)), begun, false) }
+        return (.bytes(UInt64(ShardGrowth.smallestBytes)), begun, path == nil && !sizing.isRepeatable)
     }
 
     /// Up to 1 MiB of a regular file. Standard input keeps its position.

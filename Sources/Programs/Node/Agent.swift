@@ -42,6 +42,7 @@ public final class Agent {
         pods.runtime?.usageSources ?? []
     }
     let watches: Watches
+    let lists: ListMaker
     let queueServer: QueueServer
     var exports = SnapshotDownloads()
     var attempts = AttemptRecords()
@@ -153,6 +154,7 @@ public final class Agent {
         pods = try PodAgent(
             loop: loop, options: options, directory: directory, address: advertise, keys: keyring, seals: seals)
         queueServer = QueueServer(loop: loop, nodeID: directory.id, version: options.version, holders: holders)
+        lists = ListMaker(loop: loop)
         watches = Watches(loop: loop, node: options.name, key: keyring.oldest)
         leaderClient = PeerClients(loop: loop, origin: "the leader", timeout: .seconds(1))
         joinWatch = JoinWatch(loop: loop)
@@ -290,15 +292,9 @@ public final class Agent {
         pods.agentHolders = queueServer.holders
         pods.onContainersEnded = { [weak self] holders, pod in self?.input(.containersEnded(holders, pod: pod)) }
         pods.onLog = { [weak self] level, text in self?.log(level, text) }
-        watches.document = { [weak self] path in
-            self?.core.document(path) ?? .failure(CoterieError(.unavailable, "the node is stopping"))
-        }
-        watches.respondItem = { [weak self] id, bytes in self?.clients.item(id, bytes) }
-        watches.respondEnd = { [weak self] id, error in self?.clients.end(id, error) }
-        watches.locate = { [weak self] pod in self?.locate(pod) }
+        wireReaders()
         pods.onFailed = { [weak self] in self?.keepLogs(ofFailed: $0, in: $1) }
         pods.onUnsentLogs = { [weak self] in self?.keepLogs(of: $0, in: $1) }
-        watches.localLogs = { [weak self] request in self?.pods.logs(request) }
         clients.serve(streams: bound.streams)
         clients.serve(local: bound.local, owner: UInt32(geteuid()))
         queueServer.onInput = { [weak self] input in self?.input(input) }
@@ -504,6 +500,7 @@ public final class Agent {
             }
         case .storeSnapshotChunk(let chunk): storage.storeChunk(chunk)
         case .respond(let id, let response): clients.respond(id, response)
+        case .respondWithList(let id, let query): lists.make(query) { [weak self] in self?.clients.respond(id, $0) }
         case .localResult(let id, let result):
             if !tokenCommandEnded(id, result) { queueServer.completed(id, result) }
         case .localReadReady(let id, let error):
@@ -637,6 +634,7 @@ public final class Agent {
         joinWatch.stop()
         queueServer.stop()
         watches.stop()
+        lists.stop()
         leaderClient.close()
         flows.stop()
         broker.stop()

@@ -84,6 +84,8 @@ final class ClientServer {
     var onRequest: ((RequestID, ClientRequest, Authority) -> Void)?
     var onCancel: ((RequestID) -> Void)?
     var onConnectionClosed: ((UInt64) -> Void)?
+    /// A connection that was congested takes data again.
+    var onDrain: ((UInt64) -> Void)?
     /// Receives the descriptor of a tunnel connection from another node's Service proxy, and the bytes already read
     /// from it. The descriptor stays open only during the call.
     var onPodTunnel: ((Int32, [UInt8]) -> Void)?
@@ -212,7 +214,10 @@ final class ClientServer {
                 return true
             }
         }
-        stream.onDrain = { [weak stream] in stream?.resumeReading() }
+        stream.onDrain = { [weak self, weak stream] in
+            stream?.resumeReading()
+            self?.onDrain?(number)
+        }
         let timer = LoopTimer(loop: loop)
         timer.start(after: ClientServer.helloTimeout) { [weak self, weak connection] in
             timer.close()
@@ -447,13 +452,14 @@ final class ClientServer {
         }
     }
 
-    /// Sends one item of a watch. Closes the connection if the watcher does not read, to limit the memory for queued
-    /// items.
-    func item(_ id: RequestID, _ bytes: [UInt8]) {
+    func isCongested(_ connection: UInt64) -> Bool { connections[connection]?.link.stream.isCongested ?? false }
+
+    /// Sends one item of a watch. The caller stops while the connection is congested.
+    func item(_ id: RequestID, _ bytes: [UInt8], as kind: FrameKind = .item) {
         guard let connection = connections[id.connection], connection.channels.contains(id.channel) else { return }
-        guard connection.link.stream.queuedBytes < 8 << 20 else { return drop(connection) }
+        guard connection.link.stream.queuedBytes < ClientServer.answerLimit else { return drop(connection) }
         traffic.sent += UInt64(bytes.count)
-        connection.link.send(kind: FrameKind.item.rawValue, channel: id.channel, payload: bytes)
+        connection.link.send(kind: kind.rawValue, channel: id.channel, payload: bytes)
     }
 
     func end(_ id: RequestID, _ error: CoterieError?) {

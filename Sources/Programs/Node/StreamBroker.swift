@@ -18,6 +18,8 @@ final class StreamBroker {
     static let podDialLimit = 256
     /// Maximum number of services of one pod.
     static let podListenerLimit = 64
+    /// Maximum number of logs that this node streams. Further clients use watches, of which each has its own share.
+    private static let logLimit: Int = 128
     private static let retryInterval = TimeSpan.milliseconds(100)
 
     private let loop: EventLoop
@@ -40,6 +42,8 @@ final class StreamBroker {
     var laterRefusal: ((AccessRequest, Authority) -> CoterieError?)?
     /// Receives the streams of clients that run a command in a pod of this node, with their ``Authority/submitter``.
     var onExec: ((_ pod: String, _ submitter: String?, SecureStream, [UInt8]) -> Void)?
+    /// Receives the streams of clients that read the log of a pod of this node.
+    var onLog: ((_ pod: String, SecureStream, [UInt8]) -> Void)?
     /// Connects to a port on the localhost of a pod of this node.
     var connect:
         ((_ pod: String, UInt16, @escaping (Result<ByteStream, CoterieError>) -> Void) throws(CoterieError) -> Void)?
@@ -56,11 +60,12 @@ final class StreamBroker {
     private var dials: [UInt64: Dial] = [:]
     private var offers: [UInt64: UInt64] = [:]
     private var next: UInt64 = 1
+    private var logCount: Int = 0
 
     private final class Dial {
         let link: FrameLink
         let service: String
-        /// Set if the service is one that the node provides for the pod (exec or port forwarding), rather than the pod
+        /// Set if the service is one that the node provides for the pod (such as exec), rather than the pod
         /// itself.
         let ofNode: PodService?
         let deadline: MonotonicTime
@@ -211,6 +216,7 @@ final class StreamBroker {
         let request: AccessRequest =
             switch PodService(String(parts[1])) {
             case .exec: .exec(pod: pod)
+            case .log: .query(.podLog(PodLogQuery(pod: pod)))
             case .port: .forward(pod: pod)
             case nil: .dial(pod: pod)
             }
@@ -268,13 +274,18 @@ final class StreamBroker {
         waitALittle(number, dial)
     }
 
-    /// Serves a dial for exec or port forwarding, which this node provides for its pods.
+    /// Serves a dial for exec, a log or port forwarding, which this node provides for its pods.
     private func serve(_ service: PodService, of pod: String, _ number: UInt64, _ dial: Dial) {
+        guard service != .log || logCount < StreamBroker.logLimit else { return giveUp(number) }
         guard case .port(let port) = service else {
             forget(number)
             dial.link.send(kind: FrameKind.connected.rawValue)
             let (stream, pending) = dial.link.becomeRaw()
-            onExec?(pod, dial.submitter, stream, pending)
+            if service == .log {
+                serveLog(of: pod, stream, pending)
+            } else {
+                onExec?(pod, dial.submitter, stream, pending)
+            }
             return
         }
         // The dial's timer is no longer needed, because the connection attempt has its own timeout.
@@ -296,7 +307,17 @@ final class StreamBroker {
         do throws(CoterieError) { try connect?(pod, port, connected) } catch { connected(.failure(error)) }
     }
 
+    private func serveLog(of pod: String, _ stream: SecureStream, _ pending: [UInt8]) {
+        logCount += 1
+        stream.whileOpen = EndNotice { [weak self, entry = stream.whileOpen] in
+            withExtendedLifetime(entry) { _ = self?.logCount -= 1 }
+        }
+        onLog?(pod, stream, pending)
+    }
+
     private func waitALittle(_ number: UInt64, _ dial: Dial) {
+        // A reader of logs does not wait for a pod: its watch then says why there are none.
+        guard dial.ofNode != .log else { return giveUp(number) }
         let next = min(loop.now + StreamBroker.retryInterval, dial.deadline)
         dial.timer.start(at: next) { [weak self] in self?.advance(number) }
     }

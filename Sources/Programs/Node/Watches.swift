@@ -1,10 +1,11 @@
 // Subscriptions of clients: events, pod logs (from this node or the pod's node), and documents that are sent again
-// after each change.
+// after each change. A watch sends nothing while its client is behind, and then says what the client has missed.
 import Client
 import EventLoop
 import Model
 import NodeCore
 import NodePods
+import Pods
 import Protocol
 import Security
 import Wire
@@ -24,18 +25,30 @@ final class Watches {
     private var counts: [Authority: Int] = [:]
     private var byConnection: [UInt64: Set<RequestID>] = [:]
 
-    var document: ((Query) -> Result<JSONValue, CoterieError>)?
+    /// The documents that are being made, and whether they have changed since that began.
+    private var making: [Query: Bool] = [:]
+
+    /// Makes a document, at once or later.
+    var document: ((Query, _ then: @escaping (ClientResponse) -> Void) -> Void)?
+    var isBehind: (RequestID) -> Bool = { _ in false }
+    var respondMissed: ((RequestID, String) -> Void)?
     var respondItem: ((RequestID, [UInt8]) -> Void)?
     var respondEnd: ((RequestID, CoterieError?) -> Void)?
     var locate: ((String) -> StreamBroker.Location?)?
     var relayRefusal: ((_ pod: String) -> CoterieError?)?
-    /// Starts reading local logs. The returned closure stops it.
-    var localLogs: ((LogRequest) -> (() -> Void)?)?
+    var localLogs: ((LogRequest) -> LogReader?)?
 
     private enum Watch {
-        case events
-        case document(Query, topics: Set<ChangeTopic>, last: [UInt8])
-        case logs(stop: () -> Void)
+        /// `sent` is the index of the last event that the client has, and `last` that of the last one that it wants.
+        case events(sent: UInt64, last: UInt64)
+        case document(Query, topics: Set<ChangeTopic>, Delivery)
+        case logs(resume: () -> Void, stop: () -> Void)
+    }
+
+    private final class Delivery {
+        var latest: [UInt8] = []
+        /// How many versions of the document the client has not been sent, the latest included.
+        var unsent: Int = 0
     }
 
     /// Set while this node cannot follow the log. Watches of its state would fall silent, so they end with this error.
@@ -61,39 +74,66 @@ final class Watches {
     }
 
     func publish(_ event: NodeEvent, now: MonotonicTime) {
-        let item = events.append(event, now: now)
-        let bytes = item.document.utf8
-        // Sending may close a connection that does not read, and with it other watches in `active`.
-        for (id, watch) in active { if case .events = watch, active[id] != nil { respondItem?(id, bytes) } }
+        events.append(event, now: now)
+        for case (let id, .events) in active { advance(id) }
     }
 
     func changed(_ topics: Set<ChangeTopic>) {
         // Many clients may watch the same document: encode it once.
-        var made: [Query: [UInt8]?] = [:]
-        for (id, watch) in active {
-            guard case .document(let query, let wanted, let last) = watch, !wanted.isDisjoint(with: topics) else {
-                continue
+        var watchers: [Query: [RequestID]] = [:]
+        for case (let id, .document(let query, let wanted, _)) in active where !wanted.isDisjoint(with: topics) {
+            watchers[query, default: []].append(id)
+        }
+        for (query, ids) in watchers { refresh(query, for: ids) }
+    }
+
+    private func refresh(_ query: Query, for watchers: [RequestID]) {
+        guard making[query] == nil else { return making[query] = true }
+        making[query] = false
+        document?(query) { [weak self] answer in
+            guard let self else { return }
+            for id in watchers {
+                guard case .success(let bytes) = answer, case .document(query, _, let delivery) = active[id],
+                    bytes != delivery.latest
+                else { continue }
+                delivery.latest = bytes
+                delivery.unsent += 1
+                advance(id)
             }
-            let bytes: [UInt8]?
-            if let known = made[query] {
-                bytes = known
-            } else {
-                bytes = current(query)
-                made[query] = .some(bytes)
-            }
-            send(id, query, topics: wanted, last: last, bytes)
+            guard making.removeValue(forKey: query) == true else { return }
+            refresh(query, for: active.compactMap { if case .document(query, _, _) = $1 { $0 } else { nil } })
         }
     }
 
-    private func current(_ query: Query) -> [UInt8]? {
-        if case .success(let value) = document?(query) { value.utf8 } else { nil }
+    func drained(_ connection: UInt64) {
+        for id in byConnection[connection] ?? [] { advance(id) }
     }
 
-    private func send(_ id: RequestID, _ query: Query, topics: Set<ChangeTopic>, last: [UInt8], _ bytes: [UInt8]?) {
-        // The watch may have ended meanwhile and must not be registered again.
-        guard active[id] != nil, let bytes, bytes != last else { return }
-        active[id] = .document(query, topics: topics, last: bytes)
-        respondItem?(id, bytes)
+    /// Sends what the client lacks, until it is behind. Sending may close its connection, and so end the watch.
+    private func advance(_ id: RequestID) {
+        while !isBehind(id), let watch = active[id] {
+            switch watch {
+            case .events(let sent, let last):
+                guard sent < last else { return end(id, nil) }
+                guard let (index, document) = events.first(after: sent) else { return }
+                active[id] = .events(sent: index, last: last)
+                if sent > 0, index > sent + 1 {
+                    respondMissed?(
+                        id, "events \(sent + 1) to \(index - 1) are missing: a node keeps its last \(EventLog.limit)")
+                }
+                respondItem?(id, document)
+            case .document(_, _, let delivery):
+                let skipped: Int = delivery.unsent - 1
+                guard skipped >= 0 else { return }
+                delivery.unsent = 0
+                if skipped > 0 {
+                    respondMissed?(
+                        id, "the watch was not read in time, and skips to the present (changes left out: \(skipped))")
+                }
+                respondItem?(id, delivery.latest)
+            case .logs(let resume, _): return resume()
+            }
+        }
     }
 
     func start(_ id: RequestID, _ query: Query, authority: Authority) {
@@ -103,10 +143,9 @@ final class Watches {
         }
         switch query {
         case .events(let after, let follows):
-            // Register the watch first, because sending may close a connection that does not read.
-            add(id, .events, authority)
-            for item in events.after(after) where active[id] != nil { respondItem?(id, item.document.utf8) }
-            if !follows { end(id, nil) }
+            // A restarted node counts anew, so the client may know a higher index.
+            add(id, .events(sent: min(after, events.lastIndex), last: follows ? .max : events.lastIndex), authority)
+            advance(id)
         case .podLog(let log): startLogs(id, log, authority)
         case .pods, .pod, .workloads, .workload, .workloadHistory, .volumeClaims, .volumeClaim:
             startDocument(id, query, [.pods], authority)
@@ -124,8 +163,8 @@ final class Watches {
 
     private func startDocument(_ id: RequestID, _ query: Query, _ topics: Set<ChangeTopic>, _ authority: Authority) {
         if let error = refusal(of: query) { return end(id, error) }
-        add(id, .document(query, topics: topics, last: []), authority)
-        send(id, query, topics: topics, last: [], current(query))
+        add(id, .document(query, topics: topics, Delivery()), authority)
+        refresh(query, for: [id])
     }
 
     private func add(_ id: RequestID, _ watch: Watch, _ authority: Authority) {
@@ -151,7 +190,7 @@ final class Watches {
         respondEnd?(id, error)
     }
 
-    // MARK: - Logs
+    // MARK: - Logs, for clients that have no stream
 
     private func startLogs(_ id: RequestID, _ log: PodLogQuery, _ authority: Authority) {
         let pod: String = log.pod
@@ -159,13 +198,17 @@ final class Watches {
         case nil:
             end(id, CoterieError(.notFound, "the pod \(pod) is not running on any node", hint: "see: coterie get pods"))
         case .here:
+            weak var reader: LogReader?
             let request = LogRequest(
                 query: log,
-                onLine: { [weak self] line in self?.respondItem?(id, line.utf8) },
-                onEnd: { [weak self] error in self?.end(id, error) })
+                onLines: { [weak self] lines in
+                    for line in lines { self?.respondItem?(id, line.document().utf8) }
+                    if self?.isBehind(id) == true { reader?.pause() }
+                }, onEnd: { [weak self] error in self?.end(id, error) })
             // Register the watch first, because it may end at once.
-            add(id, .logs(stop: {}), authority)
-            if let stop = localLogs?(request), active[id] != nil { active[id] = .logs(stop: stop) }
+            add(id, .logs(resume: { reader?.resume() }, stop: { reader?.cancel() }), authority)
+            reader = localLogs?(request)
+            reader?.onGap = { [weak self] in self?.respondMissed?(id, $0) }
         case .node(let address):
             // The log files are on another node: ask there.
             guard !log.isForwarded else {
@@ -177,25 +220,32 @@ final class Watches {
             client.stayWithGivenNodes()
             var forwarded: PodLogQuery = log
             forwarded.isForwarded = true
-            let handle = client.startWatch(
+            let handle = client.startUnparsedWatch(
                 .podLog(forwarded),
-                onItem: { [weak self] item in self?.respondItem?(id, item.utf8) },
+                onItem: { [weak self] item in
+                    self?.respondItem?(id, item)
+                    client.throttle(isPaused: self?.isBehind(id) == true)
+                    return true
+                },
                 onEnd: { [weak self] error in
                     self?.end(id, error)
                     client.close()
                 })
+            handle.onMissed { [weak self] in self?.respondMissed?(id, $0) }
             add(
                 id,
-                .logs(stop: {
-                    handle.cancel()
-                    client.close()
-                }), authority)
+                .logs(
+                    resume: { client.throttle(isPaused: false) },
+                    stop: {
+                        handle.cancel()
+                        client.close()
+                    }), authority)
         }
     }
 
     func cancel(_ id: RequestID) {
         guard let watch = remove(id) else { return }
-        if case .logs(let stop) = watch { stop() }
+        if case .logs(_, let stop) = watch { stop() }
     }
 
     func connectionClosed(_ connection: UInt64) {

@@ -6,13 +6,12 @@ import Wire
 /// A request for the logs of a pod on this node.
 package struct LogRequest {
     var query: PodLogQuery
-    /// Receives one line as a JSON document with container, stream and text.
-    var onLine: (JSONValue) -> Void
+    var onLines: (LogLines) -> Void
     var onEnd: (CoterieError?) -> Void
 
-    package init(query: PodLogQuery, onLine: @escaping (JSONValue) -> Void, onEnd: @escaping (CoterieError?) -> Void) {
+    package init(query: PodLogQuery, onLines: @escaping (LogLines) -> Void, onEnd: @escaping (CoterieError?) -> Void) {
         self.query = query
-        self.onLine = onLine
+        self.onLines = onLines
         self.onEnd = onEnd
     }
 }

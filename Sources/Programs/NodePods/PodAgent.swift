@@ -757,8 +757,8 @@ package final class PodAgent {
         try runtime.connect(key: key, port: port, then: then)
     }
 
-    /// Reads the logs of a pod on this node. The returned closure stops the reader.
-    package func logs(_ request: LogRequest) -> (() -> Void)? {
+    /// Reads the logs of a pod on this node. Without a reader, the request has been told why.
+    package func logs(_ request: LogRequest) -> LogReader? {
         let query: PodLogQuery = request.query
         guard let runtime, let key = latestRun(of: query.pod) else {
             request.onEnd(CoterieError(.notFound, "the pod \(query.pod) has no logs here"))
@@ -768,15 +768,8 @@ package final class PodAgent {
             tail: query.tail, since: query.since, previous: query.isPrevious, follow: query.follows,
             untilExit: query.attaches)
         do throws(CoterieError) {
-            let reader = try runtime.logs(
-                key: key, container: query.container, options: options,
-                onLine: { line in
-                    request.onLine([
-                        "time": .string(line.time), "stream": .string(line.stream.rawValue),
-                        "text": .string(String(decoding: line.text, as: UTF8.self)), "partial": .bool(line.isPartial),
-                    ])
-                }, onEnd: { request.onEnd($0) })
-            return { reader.cancel() }
+            return try runtime.logs(
+                key: key, container: query.container, options: options, onLines: request.onLines, onEnd: request.onEnd)
         } catch {
             request.onEnd(error)
             return nil

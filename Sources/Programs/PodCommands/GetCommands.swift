@@ -86,7 +86,7 @@ package struct GetCommand: ParsableCommand {
             var last = JSONValue.null
             while true {
                 do {
-                    try await client.watch(query) { document in
+                    try await client.watch(query, onMissed: writeWarning) { document in
                         guard let document = try? pick(document), document != last else { return }
                         let earlier = last
                         last = document

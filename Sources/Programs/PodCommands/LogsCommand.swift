@@ -111,8 +111,7 @@ package struct LogsCommand: ParsableCommand {
             LinePrinter(prefix: prefix, showsTimes: request.showsTimes, until: request.until)
         }
         guard all else {
-            let line = printer(nil)
-            return try await client.watch(.podLog(log(request.container))) { line.show($0) }
+            return try await readLog(log(request.container), from: client, show: printer(nil).show)
         }
         let spec = try await client.query(.pod(pod))["spec"] ?? .null
         let names = (spec.list("initContainers") + spec.list("containers")).map { $0.string("name") }
@@ -149,12 +148,10 @@ package struct AttachCommand: ParsableCommand {
     package func run() throws {
         var log = PodLogQuery(pod: pod, container: container, follows: true, tail: 0)
         log.attaches = true
-        let query: Query = .podLog(log)
-        try Invocation.withClient { client in
-            let lines = (out: LinePrinter(prefix: nil), errors: LinePrinter(prefix: nil))
-            try await client.watch(query) { item in
-                guard !Invocation.options.json, item["stream"] == "stderr" else { return lines.out.show(item) }
-                lines.errors.show(text: Array(item.string("text").utf8), isPartial: item["partial"] == true, to: 2)
+        try Invocation.withClient { [log] client in
+            let printer = LinePrinter(prefix: nil)
+            try await readLog(log, from: client) {
+                if Invocation.options.json { printer.show($0) } else { printer.showApart($0) }
             }
         }
     }

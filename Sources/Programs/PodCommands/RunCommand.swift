@@ -167,18 +167,15 @@ private final class LocalPod {
     private func openNewLogs(_ status: PodStatus) {
         for container in status.containers where readers[container.name] == nil {
             if case .waiting = container.state { continue }
-            let prints = (LinePrinter(prefix: container.name), LinePrinter(prefix: container.name))
             let reader = try? runtime.logs(
                 key: LocalPod.key, container: container.name, options: LogOptions(follow: true),
-                onLine: { line in
-                    (line.stream == .stdout ? prints.0 : prints.1).show(
-                        text: line.text, isPartial: line.isPartial, to: line.stream == .stdout ? 1 : 2)
-                },
+                onLines: LinePrinter(prefix: container.name).showApart,
                 onEnd: { [weak self] _ in
                     self?.openLogs -= 1
                     self?.wake()
                 })
             guard let reader else { continue }
+            reader.onGap = writeWarning
             readers[container.name] = reader
             openLogs += 1
         }

@@ -180,19 +180,16 @@ final class StoredLogs {
             pod: pod, container: container, follows: request.follows, tail: request.tail,
             since: since.isEmpty ? nil : since)
         let printer = LinePrinter(
-            prefix: Invocation.options.json ? nil : name, showsTimes: request.showsTimes, until: request.until)
+            prefix: name, showsTimes: request.showsTimes, until: request.until)
+        printer.origin = .pairs(["pod": .string(pod), "container": .string(container)])
         watched.insert(name)
         defer { watched.remove(name) }
         do {
-            try await client.watch(.podLog(log)) { [self] item in
-                let time: String = item.string("time")
-                guard time > stored else { return }
+            try await readLog(log, from: client) { all in
+                let lines: LogLines = all.selected(by: LogPeriod(after: stored))
+                guard let time = lines.lastTime else { return }
                 (hasShown, lastLive[name]) = (true, time)
-                printer.show(
-                    .object(
-                        JSONMembers.pairs(["pod": .string(pod), "container": .string(container)])
-                            + (item.objectValue ?? []))
-                )
+                printer.show(lines)
             }
         } catch {
             // A pod that has not started, or has just been deleted, has nothing to show.

@@ -7,14 +7,14 @@ import Protocol
 import Wire
 
 final class Console {
-    private let caller: Caller
+    let caller: Caller
     private var client: ClusterClient { caller.client }
 
     /// Everything that the console shows comes through this caller's client, with its permissions.
     init(_ caller: Caller) { self.caller = caller }
 
     /// Answers with an error. A token that has been revoked since its first use gets 401, like an unknown one.
-    private func fail(_ exchange: WebExchange, _ error: CoterieError) {
+    func fail(_ exchange: WebExchange, _ error: CoterieError) {
         caller.loop.spawn { [caller] in
             let isInDoubt: Bool = error.code == .notAllowed && !caller.token.isEmpty
             let refusal: CoterieError? = isInDoubt ? await caller.tokenRefusal() : nil
@@ -113,32 +113,6 @@ final class Console {
         }
     }
 
-    func logs(_ exchange: WebExchange, _ query: Query) {
-        var text = ""
-        _ = client.startWatch(
-            query,
-            onItem: { line in
-                text += (line["time"]?.stringValue ?? "") + " " + (line["stream"]?.stringValue ?? "") + " "
-                text += (line["text"]?.stringValue ?? "") + "\n"
-            },
-            onEnd: { error in if let error { self.fail(exchange, error) } else { exchange.answer(.text(text)) } })
-    }
-
-    /// Sends the lines of a log as server-sent events, as they are written.
-    func followLogs(_ exchange: WebExchange, _ query: Query) {
-        let watch = client.startWatch(
-            query, onItem: { line in exchange.send(Array("data: \(line.text())\n\n".utf8)) },
-            onEnd: { self.endStream(exchange, $0) })
-        exchange.onLost = { watch.cancel() }
-        exchange.beginStream(type: "text/event-stream")
-    }
-
-    /// Tells the reader of a stream why it ends. Without this event, a browser would reconnect at once.
-    private func endStream(_ exchange: WebExchange, _ error: CoterieError?) {
-        exchange.send(Array("event: end\ndata: \(JSONValue.string(error?.message ?? "").text())\n\n".utf8))
-        exchange.endStream()
-    }
-
     // MARK: - Work
 
     /// Answers with a job's shard attempts, as `{"next","missed","columns":[…],"attempts":[[…]]}`. The lines come from
@@ -188,25 +162,5 @@ final class Console {
             case .failure(let error): self.fail(exchange, error)
             }
         }
-    }
-
-    /// Sends events as server-sent events. Each carries its index, from which a browser resumes after a lost
-    /// connection.
-    func events(_ exchange: WebExchange, after: UInt64) {
-        let watch = client.startWatch(
-            .events(after: after, follows: true),
-            onItem: { event in
-                let index = event["index"]?.intValue ?? 0
-                let kind = event["kind"]?.stringValue ?? "event"
-                exchange.send(Array("id: \(index)\nevent: \(kind)\ndata: \(event.text())\n\n".utf8))
-            },
-            onEnd: { error in
-                if let error {
-                    exchange.send(Array("event: end\ndata: \(JSONValue.string(error.message).text())\n\n".utf8))
-                }
-                exchange.endStream()
-            })
-        exchange.onLost = { watch.cancel() }
-        exchange.beginStream(type: "text/event-stream")
     }
 }

@@ -56,7 +56,10 @@ final class ConsoleRouter {
                 let caller =
                     operation.access == .token
                     ? try await bearer(of: exchange) : try await reader(of: exchange, operation.access)
-                if operation.access != .everyone { try checkShare(of: caller, for: operation) }
+                if operation.access != .everyone {
+                    try checkShare(of: caller, for: operation)
+                    exchange.connection.isAdmitted = true
+                }
                 requests.take(caller.owner)
                 defer { requests.release(caller.owner) }
                 caller.activeRequests = caller.activeRequests + 1
@@ -201,6 +204,7 @@ final class ConsoleRouter {
             throw CoterieError(.notAllowed, "this console takes no tokens", hint: "start it with --node")
         }
         let client = ClusterClient(loop: loop, endpoints: [node], key: key, origin: "--node", timeout: .seconds(10))
+        client.hasDirectRoutes = true
         let owner = (key as? CredentialKey).map { "credential \($0.id)" } ?? ""
         let caller = Caller(loop: loop, client: client, token: token, owner: owner)
         do { _ = try await client.query(.status) } catch {

@@ -157,6 +157,8 @@ extension World {
         case .sendSnapshot(let send): host.storage?.readSnapshot(send)
         case .storeSnapshotChunk(let chunk): host.storage?.storeChunk(chunk)
         case .respond(let id, let response): try respond(id, response, from: i)
+        case .respondWithList(let id, let query):
+            if let core = host.core { try respond(id, core.copy(forList: query).answerQuery(query), from: i) }
         case .localResult(let id, let result): try localResult(id, result, from: i)
         case .localReadReady(let id, let error): try localReadReady(id, error, from: i)
         case .assignments(let records):

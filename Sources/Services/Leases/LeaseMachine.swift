@@ -55,6 +55,7 @@ public struct LeaseMachine: Sendable {
     }
 
     var entries: [String: Entry] = [:]
+    public var count: Int { entries.count }
     public private(set) var heldCount = 0
     private(set) var lastToken: UInt64 = 0
     /// A heap with the deadlines of all held leases. Items may be outdated, but the first one never is: see

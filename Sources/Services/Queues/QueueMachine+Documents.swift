@@ -122,6 +122,8 @@ extension QueueMachine {
 
     /// Names of the existing tubes, sorted.
     public var tubeNames: [String] { tubeIndex.filter { tubeTable[$0.value]?.vanished == 0 }.keys.sorted() }
+    /// Includes the empty tubes that are only remembered.
+    public var tubeCount: Int { tubeIndex.count }
 
     public func settings(tube: String) -> TubeSettings? {
         guard let index = tubeIndex[tube], tubeTable[index]?.vanished == 0 else { return nil }

@@ -34,6 +34,7 @@ public struct ScatterJobMachine: Sendable {
     public func job(withKey key: UInt64) -> ScatterJob? { table.id(ofKey: key).flatMap { table[$0] } }
     /// All jobs, oldest first, including deleted jobs whose data is kept for other jobs.
     public var jobs: [ScatterJob] { jobs { _ in true } }
+    public var jobCount: Int { table.count }
 
     /// The matching jobs, oldest first.
     public func jobs(where isWanted: (borrowing ScatterJob) -> Bool) -> [ScatterJob] {

@@ -63,6 +63,7 @@ public struct SchedulingMachine: Sendable {
     /// All pods, ordered by name.
     public var pods: [PodRecord] { podTable.keys.sorted().compactMap { podTable[$0]?.record } }
     public var podCount: Int { podTable.count }
+    public var objectCount: Int { podTable.count + workloadTable.count + configTable.count }
     public func pod(named name: String) -> PodRecord? { podTable[name]?.record }
 
     /// The pods that are bound to a node, ordered by name.

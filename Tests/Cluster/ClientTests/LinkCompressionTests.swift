@@ -4,21 +4,26 @@ import Testing
 @testable import Client
 
 @Suite struct LinkCompressionTests {
-    @Test func aNetworkIsSlowUntilItHasBeenFast() throws {
-        var speed = try #require(LinkSpeed(peer: SocketAddress(host: .v4(0xC000_0201), port: 1)))
-        speed.note(bytes: 2 << 20, in: .milliseconds(18))
-        #expect(speed.isSlow)
-        speed.note(bytes: 2 << 20, in: .milliseconds(4))
-        speed.note(bytes: 2 << 20, in: .seconds(1))
-        #expect(!speed.isSlow)
+    private let text = Array((0..<400).map { "line \($0) of a log\n" }.joined().utf8)
+
+    @Test func dataThatDoesNotShrinkStaysAsItIs() {
+        var generator = SeededGenerator(seed: 1)
+        #expect(LinkCompression.compress((0..<9_000).map { _ in .random(in: 0...255, using: &generator) }) == nil)
     }
 
-    @Test func loopbackIsSlowOnlyIfItLeadsIntoATunnel() throws {
-        var speed = try #require(LinkSpeed(peer: SocketAddress(host: .v4(0x7F00_0001), port: 1)))
-        speed.note(bytes: 100, in: .seconds(1))
-        #expect(!speed.isSlow)
-        speed.note(bytes: 2 << 20, in: .seconds(1))
-        #expect(speed.isSlow)
-        #expect(LinkSpeed(peer: nil) == nil)
+    @Test func aFrameExpandsOnlyWithinItsLimit() throws {
+        let frame = try #require(LinkCompression.compress(text))
+        #expect(try LinkCompression.decompress(frame, limit: text.count) == text)
+        #expect(throws: CoterieError.self) { try LinkCompression.decompress(frame, limit: text.count - 1) }
+    }
+
+    @Test func noFlippedBitChangesWhatAFrameExpandsTo() throws {
+        let frame = try #require(LinkCompression.compress(text))
+        let wrong = (0..<8 * frame.count).filter { bit in
+            var damaged = frame
+            damaged[bit / 8] ^= 1 << (bit % 8)
+            return (try? LinkCompression.decompress(damaged, limit: 1 << 20)) ?? text != text
+        }
+        #expect(wrong.isEmpty)
     }
 }

@@ -1,6 +1,7 @@
 import EventLoop
 import Model
 import NodeCore
+import Protocol
 import Security
 import Testing
 import Wire
@@ -19,7 +20,7 @@ import Wire
         try onLoop { loop in
             let watches = try self.watches(loop)
             var version = 0
-            watches.document = { _ in .success(["version": JSONValue(version)]) }
+            watches.document = { $1(.success(JSONValue(version).utf8)) }
             watches.respondItem = { id, _ in if version > 0, id.connection == 1 { watches.connectionClosed(1) } }
             for channel in 1...20 {
                 watches.start(RequestID(connection: 1, channel: UInt32(channel)), .pods, authority: .operator)
@@ -42,13 +43,56 @@ import Wire
         }
     }
 
+    @Test func aWatchThatFallsBehindWaitsAndSaysWhatItMissed() throws {
+        try onLoop { loop in
+            let watches = try self.watches(loop)
+            var (version, isBehind) = (UInt8(0), false)
+            var items: [UInt64: [[UInt8]]] = [:]
+            var missed: [String] = []
+            watches.document = { $1(.success([version])) }
+            watches.isBehind = { _ in isBehind }
+            watches.respondItem = { items[$0.connection, default: []].append($1) }
+            watches.respondMissed = { missed.append($1) }
+            watches.start(RequestID(connection: 1, channel: 1), .pods, authority: .operator)
+            watches.start(RequestID(connection: 2, channel: 1), .events(after: 0, follows: true), authority: .operator)
+            for number in 1...5_000 {
+                watches.publish(NodeEvent(kind: "user", subject: .null), now: loop.now)
+                isBehind = true
+                version = UInt8(min(number, 8))
+                watches.changed([.pods])
+            }
+            #expect(items.mapValues(\.count) == [1: 1, 2: 1])
+            isBehind = false
+            watches.drained(1)
+            watches.drained(2)
+            #expect(items[1] == [[0], [8]] && items[2]?.count == 5_000 - 511)
+            #expect(missed.count == 2 && missed[0].contains("left out: 7") && missed[1].hasPrefix("events 2 to 512 "))
+        }
+    }
+
+    @Test func whatHappensWhileAListIsMadeIsInTheNext() throws {
+        try onLoop { loop in
+            let watches = try self.watches(loop)
+            var making: [(ClientResponse) -> Void] = []
+            var items: [UInt64: [UInt8]] = [:]
+            watches.document = { making.append($1) }
+            watches.respondItem = { items[$0.connection, default: []] += $1 }
+            for client: UInt64 in [1, 2] {
+                watches.start(RequestID(connection: client, channel: 1), .pods, authority: .operator)
+            }
+            watches.changed([.pods])
+            for version: UInt8 in [1, 2] { making.popLast()?(.success([version])) }
+            #expect(making.isEmpty && items == [1: [1, 2], 2: [2]])
+        }
+    }
+
     @Test func whatManyWatchIsMadeOnce() throws {
         try onLoop { loop in
             let watches = try self.watches(loop)
             var made = 0
-            watches.document = { _ in
+            watches.document = { _, then in
                 made += 1
-                return .success(["made": JSONValue(made)])
+                then(.success(JSONValue(made).utf8))
             }
             var told = 0
             watches.respondItem = { _, _ in told += 1 }
@@ -65,7 +109,7 @@ import Wire
     @Test func aPodHasSoManyWatchesAndNoneOfThoseOfOthers() throws {
         try onLoop { loop in
             let watches = try self.watches(loop)
-            watches.document = { _ in .success(.null) }
+            watches.document = { $1(.success([0])) }
             watches.respondItem = { _, _ in }
             var refused = 0
             watches.respondEnd = { _, error in if error?.code == .busy { refused += 1 } }

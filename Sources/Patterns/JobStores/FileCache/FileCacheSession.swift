@@ -4,6 +4,7 @@ import Glibc
 import JobFiles
 import Model
 import Pods
+import Protocol
 import Replicas
 import ScatterClient
 import ScatterJobs
@@ -57,7 +58,11 @@ package final class FileCacheSession: StoreSession {
 
     public var quota: StreamQuota? { StreamQuota(client: caller.pod.name, streams: 8) }
 
-    package func answer(_ payload: [UInt8], attachment: [UInt8]) async throws(CoterieError) -> [UInt8] {
+    package func answer(_ request: [UInt8], attachment: Payload) async throws(CoterieError) -> Payload {
+        Payload(try await serve(request, attachment: attachment.bytes))
+    }
+
+    private func serve(_ payload: [UInt8], attachment: [UInt8]) async throws(CoterieError) -> [UInt8] {
         guard let request = try? FileCacheRequest(encoded: payload) else {
             throw CoterieError(.badInput, "malformed request for a job's files")
         }

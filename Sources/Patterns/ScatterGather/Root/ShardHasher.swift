@@ -13,9 +13,12 @@ final class ShardHasher {
     private static let version: UInt8 = 1
     /// Precedes a hashed reference. No path, bundle or archive entry begins with this byte, so data cannot pass for one.
     private static let referenceMark: UInt8 = 0xFF
+    /// How many further inputs are hashed beside a large one.
+    private static let lookahead: Int = 3
 
     /// The hash of what all shards get: the shipped files and the header.
     let context: ContentDigest
+    private let handle: JobHandle
     private let spec: ScatterGatherSpec
     private let grid: Grid?
     private let input: InputReader
@@ -23,24 +26,27 @@ final class ShardHasher {
     /// The range and digest of the last hashed input. In a job with a parameter grid, consecutive shards have the same
     /// input, which is then hashed only once.
     private var last: (range: ShardRange, digest: ContentDigest)?
+    /// The digests of the next inputs, by their first shards.
+    private var ahead: [Int: LoopFuture<ContentDigest>] = [:]
 
     /// - Parameter known: the context, if an earlier job has computed it.
     init(_ handle: JobHandle, context known: ContentDigest?) async throws(CoterieError) {
         (spec, input) = (handle.job.spec, InputReader(handle))
+        self.handle = handle
         hasReferences = handle.job.hasReferenceShards
         grid = spec.grid.isEmpty ? nil : try Grid(spec.grid)
         if let known {
             context = known
             return
         }
-        var whole = try Hashing()
+        let whole = try Hashing()
         let header: [UInt8] = try await input.headerBytes()
         try whole.add {
             $0.u8(ShardHasher.version)
             $0.slice(header)
         }
         for archive in handle.job.fileArchives {
-            var files = try Hashing()
+            let files = try Hashing()
             for (number, blob) in archive.enumerated() {
                 if number + 1 < archive.count { handle.prefetch(archive[number + 1]) }
                 if archive.holdReferences {
@@ -52,7 +58,7 @@ final class ShardHasher {
                         }
                     }
                 } else {
-                    try files.add(archive: try await handle.fetch(blob, keeps: false)[...])
+                    try await files.add(handle.fetch(blob, keeps: false)[...], isArchive: true, on: handle.loop)
                 }
             }
             let digest: ContentDigest = try files.finish()
@@ -64,9 +70,9 @@ final class ShardHasher {
     func key(of shard: Int) async throws(CoterieError) -> CacheKey {
         let range: ShardRange = try await input.range(of: shard)
         let digest: ContentDigest =
-            if let last, last.range == range { last.digest } else { try await digest(of: range) }
+            if let last, last.range == range { last.digest } else { try await digest(ofShard: shard, at: range) }
         last = (range, digest)
-        var key = try Hashing()
+        let key = try Hashing()
         try key.add { writer in
             writer.string(context.digits + digest.digits)
             writer.optional(spec.indexCount) { writer, _ in writer.count(shard) }
@@ -89,8 +95,34 @@ final class ShardHasher {
         try await input.allBytes(in: ShardRange(range.start, min(range.end, range.start + UInt64(count))))
     }
 
+    private func digest(ofShard shard: Int, at range: ShardRange) async throws(CoterieError) -> ContentDigest {
+        let begun: LoopFuture<ContentDigest>? = ahead[shard]
+        if !ahead.isEmpty { ahead = ahead.filter { $0.key > shard } }
+        if range.count >= InputReader.largeShardBytes {
+            let next = stride(from: shard, to: handle.job.shardCount, by: spec.shardsPerInput).dropFirst()
+            for other in next.prefix(ShardHasher.lookahead) where ahead[other] == nil && !handle.job.isSettled(other) {
+                ahead[other] = LoopFuture(on: handle.loop) { [self] () throws(CoterieError) in
+                    try await digest(of: input.range(of: other))
+                }
+            }
+        }
+        return if let begun { try await begun.value() } else { try await digest(of: range) }
+    }
+
+    /// The first bytes of `rest`. Shards of several blobs bypass the reader's cache, in which they would displace each other.
+    private func beginning(of rest: ShardRange, in shard: ShardRange) async throws(CoterieError) -> ArraySlice<UInt8> {
+        let near = ShardRange(rest.start, min(rest.end, rest.start + UInt64(Blob.largestBytes)))
+        if shard.count > Blob.usualBytes / 2, let part = input.parts(of: near).first,
+            let bytes = try? await handle.tryToFetch(part)
+        {
+            return bytes
+        }
+        return try await input.bytes(in: rest)
+    }
+
     private func digest(of range: ShardRange) async throws(CoterieError) -> ContentDigest {
-        var (hashing, rest, isArchive): (Hashing, ShardRange, Bool) = (try Hashing(), range, false)
+        let hashing = try Hashing()
+        var (rest, isArchive): (ShardRange, Bool) = (range, false)
         if hasReferences {
             let references = try ShardReferences(decoding: await input.allBytes(in: range))
             try hashing.add(([ShardHasher.referenceMark] + references.identity)[...])
@@ -111,15 +143,16 @@ final class ShardHasher {
             }
         }
         while rest.count > 0 {
-            let bytes: ArraySlice<UInt8> = try await input.bytes(in: rest)
-            if isArchive { try hashing.add(archive: bytes) } else { try hashing.add(bytes) }
+            let bytes: ArraySlice<UInt8> = try await beginning(of: rest, in: range)
+            try await hashing.add(bytes, isArchive: isArchive, on: handle.loop)
             rest.start += UInt64(bytes.count)
         }
         return try hashing.finish()
     }
 }
 
-private struct Hashing {
+/// Sendable, because each call has ended before the next one begins.
+private final class Hashing: @unchecked Sendable {
     private static let failure = CoterieError(.failed, "cannot compute hashes")
 
     private let hasher: ContentHasher
@@ -130,18 +163,26 @@ private struct Hashing {
         self.hasher = hasher
     }
 
-    mutating func add(_ bytes: ArraySlice<UInt8>) throws(CoterieError) {
-        guard bytes.withUnsafeBytes({ (try? hasher.update($0)) != nil }) else { throw Hashing.failure }
+    func add(_ bytes: ArraySlice<UInt8>) throws(CoterieError) {
+        guard (try? hasher.update(bytes)) != nil else { throw Hashing.failure }
     }
 
-    mutating func add(_ write: (inout ByteWriter) -> Void) throws(CoterieError) {
+    func add(_ write: (inout ByteWriter) -> Void) throws(CoterieError) {
         var writer = ByteWriter()
         write(&writer)
         try add(writer.bytes[...])
     }
 
+    nonisolated(nonsending) func add(_ bytes: ArraySlice<UInt8>, isArchive: Bool, on loop: EventLoop)
+        async throws(CoterieError)
+    {
+        try await loop.computing(over: bytes.count) { [self] in
+            Result { () throws(CoterieError) in if isArchive { try add(archive: bytes) } else { try add(bytes) } }
+        }.get()
+    }
+
     /// Adds the next piece of a tar archive, without its times and owners.
-    mutating func add(archive bytes: ArraySlice<UInt8>) throws(CoterieError) {
+    func add(archive bytes: ArraySlice<UInt8>) throws(CoterieError) {
         reader.feed(Array(bytes))
         while true {
             switch try reader.nextOfJob() {

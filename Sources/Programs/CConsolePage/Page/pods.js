@@ -98,6 +98,7 @@ export function podDetails(name) {
       while (log.childElementCount > 2000) log.firstChild.remove();
       if (isLow) log.scrollTop = log.scrollHeight;
     };
+    source.addEventListener('missed', message => log.append(h('span', { class: 'err' }, `(${JSON.parse(message.data)})\n`)));
     source.addEventListener('end', message => {
       source.close();
       state.textContent = JSON.parse(message.data) || 'ended';

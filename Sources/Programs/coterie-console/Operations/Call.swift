@@ -75,7 +75,10 @@ final class Call {
         }
         parameters = .object(members)
         try Schema.object(operation.parameters).check(parameters, at: "")
-        guard try contentEncoding() == nil || operation.path.hasSuffix("/input") || parameters["pieces"] != nil else {
+        guard
+            try contentEncoding() == nil || ["/input", "/shards", "/direct"].contains(where: operation.path.hasSuffix)
+                || parameters["pieces"] != nil
+        else {
             throw CoterieError(
                 .badInput, "only a job's input may have a Content-Encoding", hint: "send the body uncompressed")
         }

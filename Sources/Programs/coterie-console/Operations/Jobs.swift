@@ -225,7 +225,10 @@ extension Call {
     }
 
     func readShards(limit: Int) async throws(CoterieError) -> [ArraySlice<UInt8>] {
-        var rest = try await exchange.readAll(limit: limit)[...]
+        let decoded: DecodedStream? = try contentEncoding().map { format in
+            DecodedStream(.always(format), name: "the request's body", loop: loop, source: exchange.read)
+        }
+        var rest = try await exchange.readAll(limit: limit, decoded: decoded?.read)[...]
         var shards: [ArraySlice<UInt8>] = []
         while !rest.isEmpty, shards.count <= ScatterGatherSpec.shardLimit {
             let length = rest.prefix(4).reduce(0) { $0 << 8 | Int($1) }

@@ -87,8 +87,8 @@ extension Operation {
             let log = PodLogQuery(
                 pod: call.name, container: request.parameter("container").map(percentDecoded),
                 follows: request.parameter("follow") == "1", tail: request.parameter("tail").flatMap { Int($0) } ?? 500)
-            guard log.follows else { return call.console.logs(call.exchange, .podLog(log)) }
-            call.console.followLogs(call.exchange, .podLog(log))
+            guard log.follows else { return call.console.logs(call.exchange, log) }
+            call.console.followLogs(call.exchange, log)
         },
         get(
             "/v1/logs", "The stored logs of all pods",

@@ -1,4 +1,5 @@
 // A request's body, compared with its `Content-Digest` (RFC 9530) before the end of the body is reported.
+import EventLoop
 import Model
 import Security
 import Wire
@@ -21,7 +22,9 @@ final class VerifiedBody {
     func read() async throws(CoterieError) -> [UInt8] {
         let piece: [UInt8] = try await exchange.read()
         guard let (hasher, digits) = check else { return piece }
-        var isIntact: Bool = (try? piece.withUnsafeBytes { try hasher.update($0) }) != nil
+        var isIntact: Bool = await exchange.loop.computing(over: piece.count) {
+            (try? hasher.update(piece[...])) != nil
+        }
         if piece.isEmpty { (isIntact, check) = ((try? hasher.finish())?.digits == digits, nil) }
         guard isIntact else {
             throw CoterieError(

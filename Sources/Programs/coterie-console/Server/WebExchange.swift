@@ -9,8 +9,8 @@ import Wire
 /// One request and its response. Confined to the loop. If the client has gone, the response is dropped.
 final class WebExchange {
     static let bufferBytes = 1 << 20
-    /// A stream without backpressure is cut off when its client is this far behind.
-    static let backlogLimit = 4 << 20
+    /// A body that is known to be smaller is not compressed.
+    private static let compressedBytes: Int = 16 << 10
     /// The minimum rate of a request body. A client that sends fewer bytes in this time is disconnected.
     static let pace = (bytes: 16 << 10, time: TimeSpan.seconds(10))
     /// A refused body up to this size is read and dropped, because closing the connection early can destroy the response.
@@ -19,6 +19,7 @@ final class WebExchange {
 
     let request: HTTPRequest
     let connection: WebConnection
+    var loop: EventLoop { server.loop }
     /// Called once if the client leaves before the response is complete. Set it before a long wait.
     var onLost: (() -> Void)? {
         didSet { if onLost != nil { watchClient() } }
@@ -49,7 +50,8 @@ final class WebExchange {
     /// The length of a stream, if it is known, and how much of it has been sent.
     private var length: (declared: Int?, sent: Int) = (nil, 0)
     private var hasEnded = false
-    private var outbound: ArraySlice<UInt8> = []
+    private var outbound: ResponseBuffer?
+    private var isCompressed: Bool = false
 
     init(_ request: HTTPRequest, on connection: WebConnection, link: OpaquePointer, server: WebServer) {
         self.request = request
@@ -75,10 +77,13 @@ final class WebExchange {
         return inbound
     }
 
-    func readAll(limit: Int) async throws(CoterieError) -> [UInt8] {
+    /// - Parameter decoded: returns the next piece of the body, if that is not to be taken as it arrives.
+    func readAll(limit: Int, decoded: (() async throws(CoterieError) -> [UInt8])? = nil) async throws(CoterieError)
+        -> [UInt8]
+    {
         var all: [UInt8] = []
         while max(declaredLength, all.count) <= limit {
-            let piece = try await read()
+            let piece: [UInt8] = if let decoded { try await decoded() } else { try await read() }
             if piece.isEmpty { return all }
             all += piece
         }
@@ -89,9 +94,20 @@ final class WebExchange {
 
     func answer(_ response: HTTPResponse) {
         guard self.response == nil else { return }
+        if response.status == 200, wantsCompression(of: response.body.count) {
+            beginStream(type: response.type, bytes: response.body.count, headers: response.headers)
+            send(response.body)
+            return endStream()
+        }
         self.response = response
         hasEnded = true
         resume()
+    }
+
+    /// Many libraries send `Accept-Encoding` unasked, and their users rely on `Content-Length`. So compression has a header of its own.
+    private func wantsCompression(of bytes: Int?) -> Bool {
+        bytes ?? .max >= WebExchange.compressedBytes && request.method != "HEAD"
+            && request.header("coterie-accept-encoding") == "gzip"
     }
 
     /// Begins a response whose body follows in parts.
@@ -102,24 +118,30 @@ final class WebExchange {
         // For a body of unknown length, turn off buffering in an nginx proxy, which would otherwise delay events and
         // results.
         head.headers = headers + (bytes == nil ? [("X-Accel-Buffering", "no")] : [])
+        let encoder: GzipEncoder? = wantsCompression(of: bytes) ? GzipEncoder() : nil
+        isCompressed = encoder != nil
+        if isCompressed { head.headers.append(("Content-Encoding", "gzip")) }
+        outbound = ResponseBuffer(loop: server.loop, encoder: encoder)
+        outbound?.onReady = { [weak self] in self?.resume() }
+        outbound?.onFailure = { [weak self] in self?.abort() }
         (response, isStream, length) = (head, true, (bytes, 0))
         resume()
     }
 
-    /// Sends bytes without backpressure, for a source that cannot wait. Aborts if the client is more than
-    /// `backlogLimit` behind.
+    /// Whether the client reads too slowly for more data.
+    var isFull: Bool { outbound?.count ?? 0 >= WebExchange.bufferBytes }
+
+    /// Sends bytes without waiting. A source of more than heartbeats must stop while ``isFull``.
     func send(_ bytes: some Collection<UInt8>) {
-        guard outbound.count <= WebExchange.backlogLimit else { return abort() }
         guard !isLost, !hasEnded, !bytes.isEmpty else { return }
         length.sent += bytes.count
         guard length.sent <= length.declared ?? .max else { return abort() }
-        outbound += bytes
-        resume()
+        outbound?.append(bytes as? ArraySlice<UInt8> ?? ArraySlice(bytes))
     }
 
     /// Sends bytes, but first waits while the buffer is full because the client reads slowly.
     func write(_ bytes: some Collection<UInt8>) async throws(CoterieError) {
-        while outbound.count >= WebExchange.bufferBytes, !isLost { await changed.wait() }
+        while isFull, !isLost { await changed.wait() }
         guard !isLost else { throw WebExchange.gone }
         send(bytes)
     }
@@ -127,6 +149,7 @@ final class WebExchange {
     func endStream() {
         guard length.sent >= length.declared ?? 0 else { return abort() }
         hasEnded = true
+        outbound?.end()
         resume()
     }
 
@@ -189,7 +212,7 @@ final class WebExchange {
         isLost = true
         onLost = nil
         inbound = []
-        outbound = []
+        outbound = nil
         endWatcher?.close()
         changed.signal()
         report?()
@@ -222,7 +245,7 @@ final class WebExchange {
         let made: OpaquePointer?
         if isStream {
             made = MHD_create_response_from_callback(
-                length.declared.map { UInt64($0) } ?? .max, 64 << 10,
+                isCompressed ? .max : length.declared.map { UInt64($0) } ?? .max, 64 << 10,
                 { context, _, buffer, room in
                     guard let context else { return -2 }
                     return Unmanaged<WebExchange>.fromOpaque(context).takeUnretainedValue()
@@ -242,6 +265,8 @@ final class WebExchange {
         headers += [
             ("Content-Type", response.type), ("Cache-Control", "no-store"), ("X-Content-Type-Options", "nosniff"),
         ]
+        // Tells the same clients that they may compress the shards that they send.
+        if wantsCompression(of: nil) { headers.append(("Coterie-Accept-Encoding", "gzip")) }
         if !headers.contains(where: { $0.name == "Content-Security-Policy" }) {
             headers.append(("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'"))
         }
@@ -252,15 +277,10 @@ final class WebExchange {
     /// Fills the library's buffer with response data. Returns the number of bytes, or the library's code for the end
     /// (-1) or an error (-2).
     private func fill(_ buffer: UnsafeMutableRawBufferPointer) -> Int {
-        guard !isLost else { return -2 }
-        guard !outbound.isEmpty else {
-            if hasEnded { return -1 }
-            suspend()
-            return 0
-        }
-        let count = min(buffer.count, outbound.count)
-        outbound.prefix(count).withUnsafeBytes { buffer.copyMemory(from: $0) }
-        outbound = count == outbound.count ? [] : outbound.dropFirst(count)
+        guard !isLost, let outbound else { return -2 }
+        guard !outbound.isComplete else { return -1 }
+        let count: Int = outbound.take(into: buffer)
+        if count == 0 { suspend() }
         changed.signal()
         return count
     }

@@ -14,6 +14,8 @@ final class WebConnection {
     let isLoopback: Bool
     /// The user at the other end, if the client runs on this machine and in this network namespace.
     private(set) lazy var peerUID: UInt32? = stream.peerUID
+    /// Whether the client has shown that it may read. Only such a client may pause for long while it reads a response.
+    var isAdmitted: Bool = false
     fileprivate let stream: ByteStream
     fileprivate var relay: Relay?
     fileprivate var target = ""
@@ -39,6 +41,8 @@ final class WebServer {
     static let connectionBytes = 128 << 10
     static let firstRequestTimeout = TimeSpan.seconds(10)
     static let idleSeconds: UInt32 = 60
+    /// How long a response waits for an admitted client that reads nothing.
+    static let pauseSeconds: UInt32 = 3_600
 
     let loop: EventLoop
     private let listener: Listener
@@ -78,7 +82,7 @@ final class WebServer {
             // Give the library twice the connection limit, because it counts closed connections until it has released
             // them.
             UInt32(2 * (overload.connectionLimit + WebServer.spareConnections)), WebServer.connectionBytes,
-            WebServer.idleSeconds)
+            WebServer.pauseSeconds)
         guard let daemon else { throw CoterieError(.failed, "cannot start libmicrohttpd: \(errnoText())") }
         do {
             watcher = try ReadinessWatcher(loop: loop, descriptor: coterie_http_poll_descriptor(daemon)) {
@@ -164,7 +168,7 @@ final class WebServer {
         // The TLS relay may still hold the end of a response. Close it when that is sent or after a timeout, because it
         // would otherwise wait for the client to close.
         let linger = LoopTimer(loop: loop)
-        let end = loop.now + .seconds(Int64(WebServer.idleSeconds))
+        let end = loop.now + .seconds(Int64(connection.isAdmitted ? WebServer.pauseSeconds : WebServer.idleSeconds))
         linger.start(every: .seconds(1)) { [loop] in
             guard connection.stream.queuedBytes == 0 || connection.stream.isClosed || loop.now > end else { return }
             linger.close()
@@ -177,6 +181,9 @@ final class WebServer {
         for connection in connections.values {
             if let exchange = connection.exchange {
                 exchange.checkPace(now: now)
+                if !connection.isAdmitted, now - connection.deadline > .seconds(Int64(WebServer.idleSeconds)) {
+                    exchange.abort()
+                }
             } else if now > connection.deadline {
                 shutdown(connection.descriptor, Int32(SHUT_RDWR))
             }
