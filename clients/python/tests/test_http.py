@@ -1,6 +1,7 @@
 """The client's HTTP connections, against a server of the standard library."""
 
 import contextlib
+import gzip
 import ssl
 import subprocess
 import threading
@@ -27,9 +28,11 @@ class Echo(BaseHTTPRequestHandler):
                 body += chunk
         elif self.path != "/refuse":
             body = self.rfile.read(int(self.headers["Content-Length"]))
-        body = b"%d %b" % (self.client_address[1], body)
+        body = body if self.path == "/gzip" else b"%d %b" % (self.client_address[1], body)
         self.send_response(413 if self.path == "/refuse" else 200)
         self.send_header("Content-Length", str(len(body) + (self.path == "/cut")))
+        self.send_header("Content-Encoding", "gzip" if self.path == "/gzip" else "identity")
+        self.send_header("Connection", "close" if self.path == "/gzip" else "keep-alive")
         self.end_headers()
         self.wfile.write(body)
         self.close_connection = self.path != "/"
@@ -112,3 +115,11 @@ def test_the_certificate_must_be_trusted_and_name_the_host(client: Client) -> No
     client.url = client.url.replace("127.0.0.1", "localhost")
     with pytest.raises(coterie.CoterieError, match="mismatch"):
         client.put("/")
+
+
+def test_a_compressed_answer_is_whole_or_an_error(client: Client) -> None:
+    packed = gzip.compress(b"port " + bytes(3 << 20))
+    assert client.put("/gzip", packed)[2] == bytes(3 << 20)
+    for damaged in (packed[:-1], packed[:-8] + bytes(8), packed + b"more"):
+        with pytest.raises(coterie.CoterieError):
+            client.put("/gzip", damaged)

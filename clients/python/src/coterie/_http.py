@@ -7,6 +7,7 @@ import http.client
 import socket
 import ssl
 import time
+import zlib
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from urllib.parse import quote, urlsplit
@@ -18,6 +19,7 @@ _CONNECT_SECONDS = 3.0
 _IDLE_SECONDS = 30.0
 #: The timeout applies to each write or read of at most this size, so a large body can take longer on a slow link.
 _BLOCK_BYTES = 256 << 10
+_SAMPLE_BYTES = 16 << 10
 
 
 @contextlib.contextmanager
@@ -25,8 +27,30 @@ def _network(url: str) -> Iterator[None]:
     """Tells failures of the connection from those of the caller's files, which are an `OSError` too."""
     try:
         yield
-    except (OSError, http.client.HTTPException) as error:
+    except (OSError, http.client.HTTPException, zlib.error) as error:
         raise CoterieError("noCluster", f"{url}: {str(error) or type(error).__name__}") from None
+
+
+def _gunzipped(chunks: Iterable[bytes]) -> Iterator[bytes]:
+    """Expands a block at a time, because a chunk can hold a thousand times its size."""
+    decoder = zlib.decompressobj(16 + zlib.MAX_WBITS)
+    for chunk in chunks:
+        block = decoder.decompress(chunk, _BLOCK_BYTES)
+        while block:
+            yield block
+            block = decoder.decompress(decoder.unconsumed_tail, _BLOCK_BYTES)
+    if not decoder.eof or decoder.unused_data:
+        raise zlib.error("the compressed body was cut or damaged")
+
+
+def is_compressible(data: bytes) -> bool:
+    sample = data[max(0, len(data) - _SAMPLE_BYTES) // 2 :][:_SAMPLE_BYTES]
+    return len(zlib.compress(sample, 1)) < 0.9 * len(sample)
+
+
+def is_remote(url: str) -> bool:
+    """Tokens leave a machine only over HTTPS, and HTTPS on loopback usually leads into a tunnel."""
+    return url.startswith("https:")
 
 
 class Response(http.client.HTTPResponse):
@@ -35,8 +59,8 @@ class Response(http.client.HTTPResponse):
     def chunks(self) -> Iterator[bytes]:
         """Yields the body as it arrives. Raises if it is cut."""
         with _network(self.url):
-            while chunk := self.read1(_BLOCK_BYTES):
-                yield chunk
+            chunks = iter(lambda: self.read1(_BLOCK_BYTES), b"")
+            yield from _gunzipped(chunks) if self.headers.get("Content-Encoding") == "gzip" else chunks
             if self.length:
                 raise http.client.IncompleteRead(b"", self.length)
         self.is_complete = True

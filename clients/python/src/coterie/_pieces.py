@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 import gzip
 import hashlib
-import ipaddress
 import itertools
 import struct
 import tarfile
@@ -16,9 +15,9 @@ import tempfile
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import IO, Any, NamedTuple, cast
-from urllib.parse import urlsplit
 
 from ._errors import CoterieError
+from ._http import is_compressible, is_remote
 from ._transport import Transport
 from ._upload import Body, Upload
 
@@ -29,7 +28,6 @@ _OFFERED_BYTES = 32 << 10
 #: A known piece may vanish with a deleted job before it is used. A second offer still saves the other pieces.
 _OFFERS = 2
 _DIGESTS_PER_REQUEST = 4096
-_SAMPLE_BYTES = 16 << 10
 #: Up to this size a body is made first, so that it has a length and a digest. A larger one is made while it is sent.
 _PREPARED_BYTES = 32 << 20
 _LEAST_SAVING = 0.125
@@ -39,6 +37,7 @@ _NAMED = 1 << 31
 class _Stretch(NamedTuple):
     size: int
     sha256: bytes
+    crc32: int
     #: Whether nodes index it: it is no header or padding of an archive, and not too small.
     is_piece: bool
 
@@ -60,20 +59,20 @@ def _layout(upload: Upload) -> Iterator[tuple[int, bool]]:
 
 
 def _stretches(upload: Upload) -> list[_Stretch]:
-    layout, stretches, whole = list(_layout(upload)), [], hashlib.sha256()
+    layout, stretches, whole = list(_layout(upload)), [], 0
     file = upload.rewound()
     for size, is_content in layout:
         for offset in range(0, size, _PIECE_BYTES):
             data = file.read(min(_PIECE_BYTES, size - offset))
-            whole.update(data)
+            whole = zlib.crc32(data, whole)
             stretches.append(_stretch(data, is_content))
-    if whole.digest() != upload.sha256:
+    if whole != upload.crc32:
         raise upload.changed()
     return stretches
 
 
 def _stretch(data: bytes, is_content: bool = True) -> _Stretch:
-    return _Stretch(len(data), hashlib.sha256(data).digest(), is_content and len(data) >= _SMALLEST_PIECE_BYTES)
+    return _Stretch(len(data), hashlib.sha256(data).digest(), zlib.crc32(data), is_content and len(data) >= _SMALLEST_PIECE_BYTES)
 
 
 def _known(transport: Transport, job: str, stretches: Iterable[_Stretch]) -> set[bytes]:
@@ -84,19 +83,6 @@ def _known(transport: Transport, job: str, stretches: Iterable[_Stretch]) -> set
         answer = transport.call("POST", f"{job}/known", {"sha256": [digest.hex() for digest in asked]}, timeout=0)
         known.update(itertools.compress(asked, answer["known"]))
     return known
-
-
-def _is_compressible(data: bytes) -> bool:
-    sample = data[max(0, len(data) - _SAMPLE_BYTES) // 2 :][:_SAMPLE_BYTES]
-    return len(zlib.compress(sample, 1)) < 0.9 * len(sample)
-
-
-def _is_remote(url: str) -> bool:
-    host = urlsplit(url).hostname or ""
-    try:
-        return not ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host != "localhost"
 
 
 class _PieceBody:
@@ -126,7 +112,7 @@ class _PieceBody:
     def _members(self) -> Iterator[bytes]:
         def member() -> bytes:
             # Level 0 only frames the bytes. The headers between small files are always worth compressing.
-            return gzip.compress(records, 1 if count > 2 or _is_compressible(bytes(records)) else 0, mtime=0)
+            return gzip.compress(records, 1 if count > 2 or is_compressible(bytes(records)) else 0, mtime=0)
 
         file, records, count, skipped = self._opened(), bytearray(), 0, 0
         for stretch in self._stretches:
@@ -136,7 +122,7 @@ class _PieceBody:
             else:
                 file.seek(skipped, 1)
                 data, skipped = file.read(stretch.size), 0
-                if hashlib.sha256(data).digest() != stretch.sha256:
+                if len(data) != stretch.size or zlib.crc32(data) != stretch.crc32:
                     raise self._upload.changed()
                 records += struct.pack(">I", stretch.size) + data
             count += 1
@@ -180,7 +166,7 @@ def _shorter_bodies(transport: Transport, job: str, upload: Upload) -> Iterator[
         known = set()
     if decompressed:
         yield "decompressed", decompressed
-    if known or _is_remote(transport.url) and _is_compressible(upload.rewound().read(_PIECE_BYTES)):
+    if known or is_remote(transport.url) and is_compressible(upload.rewound().read(_PIECE_BYTES)):
         yield "1", _PieceBody(upload, upload.rewound, stretches, known)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import gzip
 import json
 import os
 import secrets
@@ -15,7 +16,7 @@ from urllib.parse import quote, urlencode
 
 from ._discovery import Endpoint, host_of, is_safe_url
 from ._errors import CoterieError, log
-from ._http import Connections, Response
+from ._http import Connections, Response, is_compressible, is_remote
 from ._upload import Body
 from ._waits import WaitLog
 
@@ -25,6 +26,9 @@ T = TypeVar("T")
 _SILENCE_SECONDS = 10.0
 _STORED_BYTES_PER_SECOND = 5e6
 _MEMBERS_SECONDS = 60.0
+#: With this header a client asks for compressed answers, and a node replies that it takes compressed shards.
+_ACCEPTS = "Coterie-Accept-Encoding"
+_COMPRESSED_BYTES = 16 << 10
 #: All requests of a connection together say at most this often why they wait.
 _REMINDER_SECONDS = 30.0
 _RETRIED_CODES = {"noCluster", "noLeader", "unavailable", "busy", "deadline", "outcomeUnknown"}
@@ -96,6 +100,7 @@ class Transport:
         self._members_due = self._reminder_due = 0.0
         self._last_session = _Session(self._tls, endpoint)
         self._is_closed = False
+        self._takes_gzip: dict[str, bool] = {}
 
     @property
     def _session(self) -> _Session:
@@ -148,7 +153,7 @@ class Transport:
         """The whole body and its headers. A body that was cut is requested again."""
 
         def parse(response: Response) -> Iterator[tuple[bytes, Message]]:
-            if "Content-Length" not in response.headers and "Transfer-Encoding" not in response.headers:
+            if not any(name in response.headers for name in ("Content-Length", "Transfer-Encoding", "Content-Encoding")):
                 raise CoterieError("failed", f"{response.url}{path} sent no length, so it may be cut", "let the proxy use HTTP/1.1")
             yield response.body(), response.headers
 
@@ -185,12 +190,15 @@ class Transport:
             if self._is_closed:
                 raise RuntimeError("the connection to the cluster has been closed")
             url, session = self.url, self._session
-            body = content if isinstance(content, bytes) else content.chunks()
+            body, encodings = self._encoded(content, url, path)
             # By default a space would become a plus sign, which nodes take literally.
             parameters = urlencode(query() or {}, quote_via=quote)
             target = f"{path}?{parameters}" if parameters else path
             try:
-                with session.connections.request(url, method, target, headers, body, silence) as response:
+                with session.connections.request(url, method, target, headers | encodings, body, silence) as response:
+                    self._takes_gzip[url] = _ACCEPTS in response.headers
+                    if response.status == 400 and "Content-Encoding" in encodings and not self._takes_gzip[url]:
+                        continue  # The node has returned to an earlier release.
                     if not 200 <= response.status < 300:
                         raise _error_of(response, f"{method} {url}{target}")
                     for item in parse(response):
@@ -220,6 +228,16 @@ class Transport:
                     raise self._outage(list(failures.values()))
                 time.sleep(pause)
                 pause = min(2 * pause, 0.5)
+
+    def _encoded(self, content: bytes | Body, url: str, path: str) -> tuple[bytes | Iterator[bytes], dict[str, str]]:
+        """The body for this node, and the headers about compression."""
+        headers = {_ACCEPTS: "gzip"} if is_remote(url) else {}
+        if not isinstance(content, bytes):
+            return content.chunks(), headers
+        is_taken = self._takes_gzip.get(url) and path.endswith(("/shards", "/direct"))
+        if is_taken and len(content) >= _COMPRESSED_BYTES and is_compressible(content):
+            return gzip.compress(content, 1, mtime=0), headers | {"Content-Encoding": "gzip"}
+        return content, headers
 
     def _outage(self, failures: list[CoterieError]) -> CoterieError:
         for failure in failures:

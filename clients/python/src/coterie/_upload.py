@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import functools
 import hashlib
 import io
 import os
 import stat
 import tempfile
+import zlib
 from collections.abc import Iterable, Iterator
 from typing import IO, Any, Protocol
 
@@ -34,11 +36,18 @@ class Upload:
 
     def __init__(self, file: IO[bytes], is_archive: bool = False) -> None:
         self._file, self._start, self.is_archive = file, file.tell(), is_archive
-        self.size, digest = 0, hashlib.sha256()
+        # The checksum notices a file that changes between two readings, more cheaply than a hash.
+        self.size = self.crc32 = 0
         while chunk := file.read(_CHUNK_BYTES):
             self.size += len(chunk)
+            self.crc32 = zlib.crc32(chunk, self.crc32)
+
+    @functools.cached_property
+    def sha256(self) -> bytes:
+        digest = hashlib.sha256()
+        for chunk in self.chunks():
             digest.update(chunk)
-        self.sha256 = digest.digest()
+        return digest.digest()
 
     @property
     def headers(self) -> dict[str, str]:
@@ -55,12 +64,12 @@ class Upload:
     def chunks(self) -> Iterator[bytes]:
         """Withholds the last chunk if the file has changed, so that the request cannot succeed."""
         self._file.seek(self._start)
-        left, digest = self.size, hashlib.sha256()
+        left, crc32 = self.size, 0
         while left:
             chunk = self._file.read(min(left, _CHUNK_BYTES))
             left -= len(chunk)
-            digest.update(chunk)
-            if not chunk or not left and digest.digest() != self.sha256:
+            crc32 = zlib.crc32(chunk, crc32)
+            if not chunk or not left and crc32 != self.crc32:
                 raise self.changed()
             yield chunk
 
