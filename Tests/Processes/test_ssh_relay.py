@@ -15,6 +15,7 @@ from pathlib import Path
 import cloudpickle
 import pathspec
 import pytest
+from access_log import write_log
 from cluster import REPOSITORY, until
 from ssh_lab import ACCOUNTS, TIMEOUT, install_programs, lab
 
@@ -272,3 +273,33 @@ def test_the_apparmor_profile_in_the_error_covers_the_copied_programs(programs):
         host.run("mount -t tmpfs tmpfs /proc/sys/kernel && echo 1 >/proc/sys/kernel/apparmor_restrict_unprivileged_userns", "root")
         paths = f"/var/tmp/coterie-{ACCOUNTS['ada']}/coterie/programs/*/coterie-{{init,unpack}}"
         desk.run("coterie up --detach --hosts lab1", code=1, says=[f'"{paths}" flags=(unconfined) {{ userns, }}', "--sandbox none"])
+
+
+COPY_BY_JOB = """
+import coterie, pathlib
+print(coterie.connect().submit("cat", input=pathlib.Path("log"), bytes=4 << 20).result(), end="")
+"""
+COPY_BY_POOL = """
+import coterie
+text = open("log").read()
+with coterie.Executor() as pool:
+    print(*pool.map(str, [text[start:start + 50_000] for start in range(0, len(text), 50_000)]), sep="", end="")
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_relayed", [False, True])
+def test_a_log_crosses_the_desks_link_compressed(programs, is_relayed):
+    size = 20_000_000
+    with machines(programs, "lab1", "lab2", "lab3") as (desk, *_):
+        if is_relayed:
+            desk.firewall("-A OUTPUT -o eth0 -p tcp ! --dport 22 -j REJECT --reject-with tcp-reset")
+        desk.run("coterie up --detach --hosts lab1,lab2,lab3")
+        shares = {}
+        for name, line in {"scatter": "coterie scatter --leaf cat <log", "job": python(COPY_BY_JOB), "pool": python(COPY_BY_POOL)}.items():
+            write_log(Path(f"/proc/{desk.pid}/root/home/ada/log"), size, seed=len(shares))
+            before = desk.traffic()
+            desk.run(f"{line} | cmp - log")
+            shares[name] = [round((after - earlier) / size, 3) for earlier, after in zip(before, desk.traffic(), strict=True)]
+        print("sent and received for each byte:", shares)
+        assert max(map(max, shares.values())) <= 0.2

@@ -41,6 +41,7 @@ COMMANDS = {
         "chaos-scatter": ("checks.chaos_scatter", "random faults under scatter jobs"),
         "grace": ("checks.chaos_grace", "a host that is cut off or paused keeps its running work"),
         "lasting-faults": ("checks.lasting", "a link, disk or clock that stays bad costs at most one node"),
+        "streams": ("checks.streams", "long logs, lists and results reach slow readers whole, and do not hold up Raft"),
         "locks": ("checks.locks", "a lock never has two holders"),
         "differential": ("checks/differential.sh", "generated jobs give the output of a serial run, through every client"),
         "corpus": ("checks/corpus.sh", "ordinary jobs give the results that they gave in earlier releases"),

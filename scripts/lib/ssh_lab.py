@@ -63,6 +63,11 @@ class Host:
         lines = self.attempt(f"ps -o stat=,args= -u {user}", "root").stdout.splitlines()
         return [line for line in lines if not line.startswith("Z")]
 
+    def traffic(self) -> tuple[int, int]:
+        """The bytes that this host has sent and received."""
+        fields = Path(f"/proc/{self.pid}/net/dev").read_text().split("eth0:")[1].split()
+        return int(fields[8]), int(fields[0])
+
     def firewall(self, rule: str) -> None:
         run("nsenter", "--target", self.pid, "--net", "iptables", *rule.split())
 

@@ -8,6 +8,7 @@ import argparse
 import contextlib
 import json
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -19,7 +20,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Self
 
-from bench import jobs_standing
+from bench import jobs_hosts, jobs_standing
 from bench.costs import cpu_seconds
 from bench.options import parse_with_previous
 from bench.report import report
@@ -193,6 +194,15 @@ class Bench:
                 seconds = self.seconds(f"{command} '{leaf}' <bulk | {total}", f"{expected}\n")
                 self.note(f"{name} {leaf} MB/s", self.size.megabytes / seconds)
 
+    def messages(self) -> None:
+        """The client's own CPU time for the same lines on each stream of the shards."""
+        lines = "seq -f '[INFO] 2026-01-02 03:04:05 processed batch %g of the sample, 1024 records, ok' 1300"
+        for name, descriptor in (("output", 1), ("errors", 2)):
+            self.seconds(f'{self.scatter} --index {self.size.megabytes} --leaf "{lines} >&{descriptor}" &>/dev/null && times >times')
+            user, system = (60 * int(minutes) + float(seconds)
+                            for minutes, seconds in re.findall(r"(\d+)m([\d.]+)s", (self.directory / "times").read_text())[2:])
+            self.note(f"client's CPU for {name} ms", 1000 * (user + system))
+
     def stream_seconds(self, count: int) -> float:
         (self.directory / "lines").write_text(lines := numbers(count))
         return self.seconds(f"{self.scatter} --stream-leaf --lines 1 --leaf cat <lines", lines)
@@ -254,7 +264,7 @@ class Bench:
 
 ROWS: dict[str, Callable[[Bench], None]] = {
     "commands": Bench.commands, "one-shot": Bench.one_shot, "bulk": Bench.bulk, "stream": Bench.stream, "memory": Bench.memory,
-    "scaling": Bench.scaling, "standing": Bench.standing,
+    "scaling": Bench.scaling, "standing": Bench.standing, "messages": Bench.messages,
 }
 
 
@@ -272,6 +282,8 @@ def table_lines(size: Size) -> list[Line]:
                   Line(f"{leaf}, default copies, MB/s / parallel", f"coterie default {leaf} MB/s", f"parallel {leaf} MB/s"),
                   Line(f"{leaf}, default copies, MB/s / disk's limit", f"coterie default {leaf} MB/s", f"disk's limit {leaf} MB/s")]
     lines += [
+        *jobs_hosts.LINES,
+        Line("client's CPU, standard error / output", "client's CPU for errors ms", "client's CPU for output ms", most=3),
         Line("stream shards / Ray tasks", "coterie stream shards/s", "ray tasks/s", least=20),
         Line("stream shards / Ray actors", "coterie stream shards/s", "ray actors/s"),
         Line("stream shards / Ray batched", "coterie stream shards/s", "ray batched/s"),
@@ -297,8 +309,11 @@ def measure(programs: Path, options: argparse.Namespace) -> Iterator[Row]:
         for number in range(size.rounds):
             print(f"round {number + 1} of {size.rounds}", file=sys.stderr)
             for name in options.only or ROWS:
-                if name not in ("memory", "scaling") or number == size.rounds - 1:
+                if name in ROWS and (name not in ("memory", "scaling") or number == size.rounds - 1):
                     ROWS[name](bench)
+    if not options.only or "hosts" in options.only:
+        for name, value in jobs_hosts.measure(programs, size.megabytes * 10**6 // 4, rounds=1 if options.quick else 5):
+            bench.note(name, value)
     if any(name.startswith("hyperqueue") for name in bench.figures):
         print(HYPERQUEUE_EXPLANATION, file=sys.stderr)
     if "coterie standing cat µs" in bench.figures:
@@ -309,7 +324,7 @@ def measure(programs: Path, options: argparse.Namespace) -> Iterator[Row]:
 def main() -> int:
     parser = new_parser(__doc__)
     parser.add_argument("--quick", action="store_true", help="one round with tiny sizes, to try the script")
-    parser.add_argument("--only", action="append", choices=ROWS, metavar="ROW", help=f"{', '.join(ROWS)}; may be repeated")
+    parser.add_argument("--only", action="append", choices=[*ROWS, "hosts"], metavar="ROW", help=f"{', '.join(ROWS)}, hosts; may be repeated")
     parser.add_argument("--ray", action="store_true", help="compare stream leaves with Ray, which is installed under .build")
     parser.add_argument("--hyperqueue", action="store_true", help="compare short commands with HyperQueue, which is installed under .build")
     options = parse_with_previous(parser)

@@ -19,6 +19,7 @@ AREAS = {
         "grace": Step("scripts/check grace", 20),
         "lasting-faults": Step("scripts/check lasting-faults", 60, needs=("programs", "previous"), runs_alone=True),
         "locks": Step("scripts/check locks --seed {seed}", 30),
+        "streams": Step("scripts/check streams --previous", 20, needs=("programs", "previous"), runs_alone=True),
         "problems": Step("scripts/check problems", 45),
         "footprint": Step("scripts/bench footprint", 120),
         "upgrade": Step("scripts/check upgrade --binaries .build/release", 120, needs=("programs", "previous")),
