@@ -37,7 +37,8 @@ public struct LogTailSearch: Sendable {
             } else if surplus > 0 {
                 surplus -= 1
             } else {
-                return start
+                // The other stream's unfinished line ends later, so it is wanted too.
+                return begun.values.first { ($0.file, $0.offset) < (start.file, start.offset) } ?? start
             }
         }
         return nil
