@@ -102,3 +102,20 @@ def test_a_flipped_bit_never_reaches_a_result(new_cluster, programs, copy):
         # The same input again is not uploaded, but taken from the copies.
         assert remote.run("scatter", "--bytes", "2MiB", "--leaf", "cat", stdin=text) == text
         assert flipped == {"up", "down"}
+
+
+def test_a_long_line_arrives_whole_or_the_command_fails(new_cluster):
+    manifest = pod("long", 0)
+    manifest["spec"]["containers"][0]["command"][2] = (
+        "printf '€%.0s' $(seq 20000); log=/run/coterie/logs/app.log; until [ -s $log ]; do sleep 0.1; done; "
+        "echo between >&2; until grep -q between $log; do sleep 0.1; done; echo end; exec sleep 999")
+    with new_cluster(1) as cluster:
+        client = cluster.client()
+        client.run("apply", "-f", "-", stdin=json.dumps(manifest))
+        until("the log is written", lambda: "end" in client.run("logs", "long"))
+        entries = map(json.loads, client.run("logs", "long", "--json").splitlines())
+        assert (
+            sum(entry["text"].count("€") for entry in entries),
+            client.run("logs", "long", "--tail", "2").count("€"),
+            shell(cluster.nodes[0], "coterie logs long 2>&1 >/dev/full; echo $?"),
+        ) == (20_000, 20_000, "coterie: cannot write to standard output: No space left on device\n1")

@@ -15,6 +15,9 @@ package enum Invocation {
     /// Set once by ``begin(_:)`` before any command runs, and only read afterwards.
     nonisolated(unsafe) package private(set) static var options = GlobalOptions.none
 
+    /// Whether a write to standard output has failed. It needs no lock, because it only ever becomes true.
+    nonisolated(unsafe) fileprivate static var hasLostOutput: Bool = false
+
     /// Removes the global options from the arguments and returns the rest.
     package static func begin(_ arguments: [String]) throws(CoterieError) -> [String] {
         options = try GlobalOptions(arguments: arguments)
@@ -34,7 +37,7 @@ package enum Invocation {
     /// input that never ends.
     package static func end(_ code: Int32) -> Never {
         fflush(nil)
-        _exit(code)
+        _exit(code == 0 && hasLostOutput ? 1 : code)
     }
 
     /// Prints an error, with `--json` also as a document, and ends the process.
@@ -278,7 +281,12 @@ package func isTerminal(_ descriptor: Int32) -> Bool { isatty(descriptor) == 1 }
 package func writeOut(_ text: String) { writeOut(isTerminal(1) ? TerminalText.bytes(text) : Array(text.utf8)) }
 package func writeOut(_ bytes: [UInt8]) {
     ProgressLine.makeRoom()
-    if writeAll(1, bytes) == EPIPE { Invocation.end(141) }
+    // Whoever closes standard output does not want it.
+    guard let code = writeAll(1, bytes), code != EBADF else { return }
+    if code == EPIPE { Invocation.end(141) }
+    // The command goes on, because it may be a node or be in the middle of a change. It fails at its end.
+    if !Invocation.hasLostOutput { writeError("coterie: cannot write to standard output: \(errnoText(code))") }
+    Invocation.hasLostOutput = true
 }
 package func writeError(_ line: String) {
     ProgressLine.makeRoom()

@@ -93,6 +93,7 @@ package struct LogsCommand: ParsableCommand {
             }
             if !stored { try await logs.showRunningPods() }
             if request.follows { try await logs.follow() }
+            if logs.isCut { throw Invocation.Exit(code: 1) }
             if !logs.hasShown, request.tail != 0 { writeError("coterie: no lines match") }
         }
     }

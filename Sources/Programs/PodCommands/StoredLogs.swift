@@ -49,6 +49,8 @@ final class StoredLogs {
     private var marks = ""
     /// Whether a line was shown.
     private(set) var hasShown = false
+    /// Whether the log of a running pod has broken off.
+    private(set) var isCut: Bool = false
     /// A message that is printed on standard error before the first line.
     var notice: String?
 
@@ -192,6 +194,7 @@ final class StoredLogs {
                 printer.show(lines)
             }
         } catch {
+            isCut = isCut || lastLive[name] != nil
             // A pod that has not started, or has just been deleted, has nothing to show.
             if error.code != .notFound { writeError("coterie: the log of \(name): \(error)") }
         }
