@@ -141,9 +141,21 @@ package struct ProcessTree {
         return Process(id: id, parent: parent, group: group, session: session, start: start)
     }
 
+    /// A process in the middle of `exec` shows neither arguments nor variables, so this waits briefly for it.
+    private static func environment(of id: Int32) -> [UInt8] {
+        func read() -> [UInt8] { readPrefix(ofFile: "/proc/\(id)/environ", limit: 2 << 20) }
+        if case let found = read(), !found.isEmpty { return found }
+        for _ in 0..<100 {
+            guard access("/proc/\(id)/exe", F_OK) == 0, readPrefix(ofFile: "/proc/\(id)/cmdline", limit: 1).isEmpty
+            else { break }
+            usleep(2_000)
+        }
+        return read()
+    }
+
     private func isMarked(_ id: Int32) -> Bool {
         let wanted = Array("\(ProcessTree.variable)=\(mark)".utf8CString)
-        let environment: [UInt8] = readPrefix(ofFile: "/proc/\(id)/environ", limit: 2 << 20) + [0]
+        let environment: [UInt8] = ProcessTree.environment(of: id) + [0]
         return environment.withUnsafeBytes { bytes in
             guard let first = bytes.bindMemory(to: CChar.self).baseAddress else { return false }
             var at = 0
