@@ -10,10 +10,16 @@ extension Agent {
     func answerProblems(for id: RequestID, _ authority: Authority) {
         findTroubledFlows { [self] troubled in
             let now: UInt64 = wallClockMilliseconds()
-            switch core.problems(for: authority, wallClock: now, flows: troubled, shippers: flows.shippers) {
-            case .success(let document): clients.respond(id, .success(document.utf8))
-            case .failure(let error): clients.respond(id, .failure(error))
+            let make: ListMaker.Making = { [shippers = flows.shippers] core in
+                switch core.problems(for: authority, wallClock: now, flows: troubled, shippers: shippers) {
+                case .success(let document): .success(document.utf8)
+                case .failure(let error): .failure(error)
+                }
             }
+            guard [.pods, .gathers, .queues].contains(where: core.isLongList) else {
+                return clients.respond(id, make(core))
+            }
+            lists.make(.problems, for: authority, with: make) { [weak self] in self?.clients.respond(id, $0) }
         }
     }
 

@@ -4,7 +4,8 @@ import NodeCore
 
 extension Agent {
     func wireReaders() {
-        lists.state = { [weak self] in self?.core.copy(forList: $0) }
+        // Problems come from all parts of the state.
+        lists.state = { [weak self] in $0 == .problems ? self?.core : self?.core.copy(forList: $0) }
         watches.document = { [weak self] query, then in
             guard let self else { return }
             if core.isLongList(query) { lists.make(query, then: then) } else { then(core.answerQuery(query)) }

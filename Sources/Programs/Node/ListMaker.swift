@@ -5,35 +5,50 @@ import NodeCore
 import Protocol
 
 final class ListMaker {
+    typealias Making = @Sendable (NodeCore) -> ClientResponse
+
+    private struct List: Hashable {
+        let query: Query
+        let viewer: Authority?
+    }
+
     /// The present state, or nil once the node has stopped.
     var state: (Query) -> NodeCore? = { _ in nil }
 
     private let loop: EventLoop
     private var thread: WorkerThread?
-    private var order: FIFO<Query> = FIFO()
+    private var order: FIFO<(list: List, make: Making)> = FIFO()
     /// All who wait for the same list get one answer.
-    private var waiting: [Query: [(ClientResponse) -> Void]] = [:]
+    private var waiting: [List: [(ClientResponse) -> Void]] = [:]
     private var isBusy: Bool = false
 
     init(loop: EventLoop) { self.loop = loop }
 
     /// Answers from a state that is no older than this call.
     func make(_ query: Query, then: @escaping (ClientResponse) -> Void) {
+        make(query, for: nil, with: { $0.answerQuery(query) }, then: then)
+    }
+
+    /// - Parameter viewer: set if the list depends on who asks.
+    func make(
+        _ query: Query, for viewer: Authority?, with make: @escaping Making, then: @escaping (ClientResponse) -> Void
+    ) {
+        let list = List(query: query, viewer: viewer)
         do { thread = try thread ?? WorkerThread(loop: loop, name: "lists") } catch {
             return then(.failure(CoterieError(.busy, "cannot start a thread for the list: \(error)")))
         }
-        if waiting[query] == nil { order.append(query) }
-        waiting[query, default: []].append(then)
+        if waiting[list] == nil { order.append((list, make)) }
+        waiting[list, default: []].append(then)
         advance()
     }
 
     private func advance() {
-        guard !isBusy, let query = order.popFirst(), let readers = waiting.removeValue(forKey: query),
-            let core = state(query)
+        guard !isBusy, let (list, make) = order.popFirst(), let readers = waiting.removeValue(forKey: list),
+            let core = state(list.query)
         else { return }
         isBusy = true
         thread?.submit {
-            core.answerQuery(query)
+            make(core)
         } then: { [weak self] answer in
             for reader in readers { reader(answer) }
             self?.isBusy = false
