@@ -143,7 +143,7 @@ final class Watches {
         }
         switch query {
         case .events(let after, let follows):
-            // A restarted node counts anew, so the client may know a higher index.
+            // Event indexes begin at 1 when a node restarts, so the client may know a higher one.
             add(id, .events(sent: min(after, events.lastIndex), last: follows ? .max : events.lastIndex), authority)
             advance(id)
         case .podLog(let log): startLogs(id, log, authority)
