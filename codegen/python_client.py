@@ -90,13 +90,13 @@ import abc
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal
 
-from ._archive import StrPath
-from ._here import directory
-from ._transport import milliseconds
-from ._upload import Input
+from .._connection._transport import milliseconds
+from .._connection._upload import Input
+from .._files._archive import StrPath
+from .._files._here import directory
 
 if TYPE_CHECKING:
-    from ._jobs import Job
+    from ._job import Job
 
 
 def duration(seconds: float | None) -> str | None:
@@ -141,4 +141,4 @@ class Submitter(abc.ABC):
 {retrier()}'''
 
 
-FILES = {"clients/python/src/coterie/_keywords.py": submit}
+FILES = {"clients/python/src/coterie/_jobs/_keywords.py": submit}

@@ -9,8 +9,8 @@ import pytest
 from clusters import TIMEOUT, write
 
 import coterie
-from coterie import _git
-from coterie._archive import Link, pack, project_tree
+from coterie._files import _git
+from coterie._files._archive import Link, pack, project_tree
 
 
 @pytest.fixture(autouse=True)

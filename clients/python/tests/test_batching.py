@@ -2,9 +2,9 @@ from typing import Any, cast
 
 import pytest
 
-from coterie._batching import MAX_BYTES, Backlog, Group, TimedFuture, next_size
-from coterie._ordered import OrderedResults
-from coterie._packing import Packer
+from coterie._pools._batching import MAX_BYTES, Backlog, Group, TimedFuture, next_size
+from coterie._pools._ordered import OrderedResults
+from coterie._shipping._packing import Packer
 
 FUNCTION = b"function"
 

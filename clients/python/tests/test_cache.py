@@ -40,8 +40,8 @@ def work(square, words, default=NOTHING):
 """
 DIGEST = """
 import hashlib
-from coterie._packing import PackedFunction, Packer
-from coterie._values import flatten, join
+from coterie._shipping._packing import PackedFunction, Packer
+from coterie._state._values import flatten, join
 for _ in range(2):
     function = PackedFunction(Packer(is_stable=True), functools.partial(work, default=None))
     print(hashlib.sha256(flatten(join(function.function, *function.call(((Square(3), set("ghijkl")), {}))))).hexdigest())

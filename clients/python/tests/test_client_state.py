@@ -12,11 +12,11 @@ from test_process_pool import compare
 from test_worker import batch, run, values
 
 import coterie
-from coterie._archive import stamp
-from coterie._changes import MissedEdits
-from coterie._environment import Environment
+from coterie._files._archive import stamp
+from coterie._files._written import Output
 from coterie._protocol import File
-from coterie._written import Output
+from coterie._shipping._changes import MissedEdits
+from coterie._shipping._environment import Environment
 
 _CONFIG = """
 import json, os

@@ -7,7 +7,7 @@ import pytest
 from clusters import TIMEOUT, LocalCluster
 
 import coterie
-from coterie._discovery import find
+from coterie._connection._discovery import find
 
 
 @pytest.fixture

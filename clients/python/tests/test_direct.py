@@ -11,9 +11,9 @@ import pytest
 from clusters import TIMEOUT, LocalCluster, local_cluster, until
 
 import coterie
-from coterie import _batching, _direct
+from coterie._jobs._result_stream import RecordReader
+from coterie._pools import _batching, _direct
 from coterie._protocol import FRAME
-from coterie._results import RecordReader
 
 
 @pytest.fixture(autouse=True)

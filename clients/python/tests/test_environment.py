@@ -14,8 +14,8 @@ import pytest
 from clusters import CLIENT, TIMEOUT, LocalCluster, write
 
 import coterie
-from coterie._options import WorkerOptions
-from coterie._requirements import Requirements
+from coterie._shipping._options import WorkerOptions
+from coterie._shipping._requirements import Requirements
 
 
 def write_wheel(directory: Path, name: str, code: str) -> Path:
@@ -97,9 +97,9 @@ def test_here_runs_in_the_directory_and_writes_nothing_there(tmp_path: Path) -> 
     write(tmp_path, {"study/rates.py": rates, "study/rate": "7"})
     script = """
 import os, pickle, subprocess, tarfile, rates
-from coterie._archive import pack
-from coterie._environment import Environment
-from coterie._packing import PackedFunction
+from coterie._files._archive import pack
+from coterie._shipping._environment import Environment
+from coterie._shipping._packing import PackedFunction
 from coterie._protocol import FRAME, LEAF, Batch, decode_outcomes, encode
 
 environment = Environment({"here": True, "gpus": 2}, returns_files=False)

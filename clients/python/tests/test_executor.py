@@ -17,7 +17,7 @@ import pytest
 from clusters import TIMEOUT, LocalCluster, until
 
 import coterie
-from coterie import _lane
+from coterie._pools import _lane
 from coterie._protocol import STREAM_BYTES
 
 

@@ -5,7 +5,8 @@ from collections.abc import Iterator, Mapping
 
 import pytest
 
-from coterie import CoterieError, JobWarning, _here
+from coterie import CoterieError, JobWarning
+from coterie._files import _here
 
 
 @pytest.fixture(autouse=True)

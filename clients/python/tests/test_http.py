@@ -13,7 +13,7 @@ import pytest
 from clusters import TIMEOUT
 
 import coterie
-from coterie._http import Connections
+from coterie._connection._http import Connections
 
 
 class Echo(BaseHTTPRequestHandler):

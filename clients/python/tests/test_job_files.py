@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import coterie
-from coterie._output import OutputFolder
+from coterie._files._output import OutputFolder
 
 
 def test_patterns_decide_the_path_of_each_file(cluster: coterie.Cluster, tmp_path: Path) -> None:

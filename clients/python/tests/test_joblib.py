@@ -12,7 +12,7 @@ from sklearn.svm import SVC
 
 import coterie
 import coterie.joblib
-from coterie import _lane
+from coterie._pools import _lane
 
 
 def test_grid_search_survives_the_loss_of_the_clients_node(installed: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> None:

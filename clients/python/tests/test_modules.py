@@ -36,13 +36,13 @@ def test_an_edit_counts_once_it_is_reloaded(workdir: str | None, local: LocalClu
             folder = pathlib.Path(prices.__file__).parent
             return [(path.name, path.read_text()) for path in folder.glob("data-files/*")], {workdir is None} and (folder / ".env").exists()
 
-        coterie._lane.MAX_SHARDS = 2  # Each new job would read the disk again.
+        coterie._pools._lane.MAX_SHARDS = 2  # Each new job would read the disk again.
         edit("RATE = 1", "RATE = 2")
         with coterie.Executor(1, workdir={workdir!r}) as pool:
             print(pool.submit(prices.version).result(), pool.submit(data).result())
             edit("v1", "v2")
             before = [pool.submit(prices.version) for _ in range(2)]
-            coterie._lane.MAX_SHARDS = 100
+            coterie._pools._lane.MAX_SHARDS = 100
             before += [pool.submit(prices.version) for _ in range(20)]
             importlib.reload(prices)
             print(pool.submit(prices.version).result(), {{future.result() for future in before}})
@@ -55,7 +55,7 @@ def test_code_that_cannot_be_shipped_is_named(local: LocalCluster, tmp_path: Pat
     script = """
         os.remove(prices.__spec__.cached)
         edit("v1", "v2")
-        coterie._modules.DATA_BYTES = 1
+        coterie._shipping._modules.DATA_BYTES = 1
         with warnings.catch_warnings(record=True) as caught, coterie.Executor(1) as pool:
             pool.submit(int)
         print(*(warning.message for warning in caught), sep="\\n")

@@ -8,7 +8,7 @@ import pytest
 from clusters import TIMEOUT
 
 import coterie
-from coterie._waits import WaitLog
+from coterie._connection import _transport
 
 
 def test_a_wait_for_a_leader_is_logged_once(caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -23,7 +23,7 @@ def test_a_wait_for_a_leader_is_logged_once(caplog: pytest.LogCaptureFixture, mo
             self.end_headers()
             self.wfile.write(body)
 
-    monkeypatch.setattr(WaitLog, "SECONDS", 0)
+    monkeypatch.setattr(_transport, "_QUIET_SECONDS", 0)
     with ThreadingHTTPServer(("127.0.0.1", 0), Node) as server:
         threading.Thread(target=server.serve_forever).start()
         try:

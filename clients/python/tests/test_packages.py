@@ -173,8 +173,8 @@ def test_a_second_run_neither_packs_nor_uploads_packages(local: LocalCluster, tm
         import os, sys
         sys.path.append("site-packages")
         import big, coterie
-        from coterie._packages import Selection
-        from coterie._transport import Transport
+        from coterie._shipping._packages import Selection
+        from coterie._connection._transport import Transport
 
         sent, packed, call, tree = [], [], Transport.call, Selection.tree
 
@@ -204,14 +204,14 @@ def test_a_second_run_does_not_upload_its_data(packages: list[str], local: Local
     script = f"""
         import sys
         sys.path.append("site-packages")
-        import coterie, coterie._http
+        import coterie, coterie._connection._http
 
         def count(*args):
             for data in message(*args):
                 sent.append(len(data))
                 yield data
 
-        sent, message, coterie._http._message = [], coterie._http._message, count
+        sent, message, coterie._connection._http._message = [], coterie._connection._http._message, count
         with coterie.Executor(1, files=["models"], packages={packages}) as pool:
             print(pool.submit(lambda: open("models/model.bin", "rb").read(1).decode()).result())
         print(sum(sent))

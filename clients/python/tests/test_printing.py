@@ -10,8 +10,8 @@ import pytest
 from clusters import TIMEOUT, LocalCluster, until
 
 import coterie
-from coterie._printing import Printer, Relay, without_pieces
 from coterie._protocol import News, Reply
+from coterie._replies._printing import Printer, Relay, without_pieces
 
 
 def test_a_call_that_never_ends_is_heard(local: LocalCluster, tmp_path: Path) -> None:

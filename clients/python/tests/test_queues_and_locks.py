@@ -2,7 +2,7 @@ import pytest
 from clusters import TIMEOUT, LocalCluster, until
 
 import coterie
-from coterie import _lease
+from coterie._connection import _lease
 
 
 def test_jobs_arrive_by_priority_and_once_per_key(cluster: coterie.Cluster, local: LocalCluster) -> None:

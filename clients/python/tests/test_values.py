@@ -12,10 +12,10 @@ from clusters import TIMEOUT, LocalCluster
 from test_packages import install
 
 import coterie
-from coterie import _dispatcher
-from coterie._packing import PackedFunction, Packer
 from coterie._pickling import load_parts
-from coterie._values import flatten, join
+from coterie._pools import _dispatcher
+from coterie._shipping._packing import PackedFunction, Packer
+from coterie._state._values import flatten, join
 
 
 def test_pieces_are_the_pickle_and_are_shared() -> None:
@@ -44,7 +44,7 @@ def test_150_calls_with_one_value_of_10_mb(local: LocalCluster, tmp_path: Path) 
         import os, re, sys
         sys.path.append("site-packages")
         import coterie, bits
-        from coterie._transport import Transport
+        from coterie._connection._transport import Transport
 
         sent, call = [], Transport.call
 

@@ -14,9 +14,9 @@ import cloudpickle
 import pytest
 from clusters import CLIENT, TIMEOUT, until
 
-from coterie._packing import Packer
-from coterie._printing import Printer
 from coterie._protocol import FRAME, INITIALIZER, PRINTED_BYTES, Batch, Kind, Reply, decode_outcomes, encode
+from coterie._replies._printing import Printer
+from coterie._shipping._packing import Packer
 
 
 def batch(*functions: Callable[[], object], budget: float = TIMEOUT, call_timeout: float | None = None, room: int = 1 << 20) -> Batch:
@@ -25,7 +25,7 @@ def batch(*functions: Callable[[], object], budget: float = TIMEOUT, call_timeou
 
 def run(directory: Path, *batches: Batch) -> list[Reply]:
     frames = b"".join(FRAME.pack(len(data)) + data for data in map(encode, batches))
-    command, environment = [sys.executable, "-u", "-m", "coterie._worker"], {"PYTHONPATH": str(CLIENT / "src")}
+    command, environment = [sys.executable, "-u", "-m", "coterie._worker._main"], {"PYTHONPATH": str(CLIENT / "src")}
     output, replies = subprocess.check_output(command, input=frames, cwd=directory, env=environment, timeout=TIMEOUT), []
     while output:
         end = FRAME.size + FRAME.unpack_from(output)[0]

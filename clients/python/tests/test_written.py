@@ -8,9 +8,9 @@ import pytest
 from clusters import TIMEOUT, LocalCluster, write
 
 import coterie
-from coterie import _dispatcher
+from coterie._files._written import Output
+from coterie._pools import _dispatcher
 from coterie._protocol import File
-from coterie._written import Output
 
 
 def test_files_are_there_when_the_result_is(cluster: coterie.Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -4,16 +4,16 @@ with coterie.Executor() as pool:
     results = list(pool.map(score, rows))
 """
 
-from . import _observed
 from ._cluster import Cluster, connect
 from ._errors import CoterieError, JobFailed, JobWarning, LeaseLost, RemoteError, VersionWarning, WorkerCrashed
 from ._executor import Executor
 from ._job_logs import LogChunk, RunningShard
-from ._jobs import Job
+from ._jobs._job import Job
 from ._locks import Lock
 from ._pool import Pool
 from ._queues import Queue, Reservation
 from ._results import ShardResult
+from ._state import _observed
 
 __version__ = "0.6.0"
 

@@ -8,19 +8,21 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from . import _chain, _discovery, _here
-from ._archive import StrPath, Tree, project_tree
-from ._doubts import strictly
-from ._durable import Maps
+from ._connection import _discovery
+from ._connection._transport import Transport
+from ._connection._upload import Upload, upload_of
 from ._errors import JobWarning
-from ._jobs import Job, job_fields, job_path, opening
-from ._keywords import DEFAULT_WITH_INPUT, DEFAULT_WITHOUT_INPUT, INPUT_PARAMETERS, SHARDERS, Submitter
+from ._files import _here
+from ._files._archive import StrPath, Tree, project_tree
+from ._files._doubts import strictly
+from ._files._shard_files import pack_rows, pack_shards
+from ._jobs import _chain
+from ._jobs._job import Job, job_fields, job_path, opening
+from ._jobs._keywords import DEFAULT_WITH_INPUT, DEFAULT_WITHOUT_INPUT, INPUT_PARAMETERS, SHARDERS, Submitter
+from ._jobs._pieces import send
 from ._locks import Lock
-from ._pieces import send
+from ._pools._durable import Maps
 from ._queues import Queue
-from ._shard_files import pack_rows, pack_shards
-from ._transport import Transport
-from ._upload import Upload, upload_of
 
 
 def connect(

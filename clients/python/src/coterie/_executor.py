@@ -15,19 +15,19 @@ from concurrent.futures import Future
 from multiprocessing.context import BaseContext
 from typing import Any, ParamSpec, TypeVar, cast
 
-from . import _spawn
-from ._archive import StrPath
-from ._batching import TimedFuture
 from ._cluster import Cluster, connect
-from ._dispatcher import Dispatcher
-from ._environment import Environment
 from ._errors import check_process
-from ._options import WorkerOptions
-from ._ordered import OrderedResults, progress_bar
-from ._packing import PackedFunction, Sharing
-from ._submission import Submission
-from ._values import Part
-from ._written import Output
+from ._files._archive import StrPath
+from ._files._written import Output
+from ._pools._batching import TimedFuture
+from ._pools._dispatcher import Dispatcher
+from ._pools._ordered import OrderedResults, progress_bar
+from ._pools._submission import Submission
+from ._shipping._environment import Environment
+from ._shipping._options import WorkerOptions
+from ._shipping._packing import PackedFunction, Sharing
+from ._state import _spawn
+from ._state._values import Part
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -6,9 +6,9 @@ import secrets
 import socket
 from typing import Any
 
+from ._connection._lease import Lease, now
+from ._connection._transport import Transport, milliseconds, segment, waits
 from ._errors import CoterieError, LeaseLost
-from ._lease import Lease, now
-from ._transport import Transport, milliseconds, segment, waits
 
 
 class Lock:

@@ -24,7 +24,7 @@ classes: weakref.WeakValueDictionary[int, type] = weakref.WeakValueDictionary()
 tokens: weakref.WeakKeyDictionary[type, int] = weakref.WeakKeyDictionary()
 
 #: Most functions in a pickle are from these modules, and cloudpickle is slow to find that they can be imported.
-_HELPERS = {__name__, "coterie._attributes", "coterie._definitions", "cloudpickle.cloudpickle"}
+_HELPERS = {__name__, "coterie._attributes", "coterie._state._definitions", "cloudpickle.cloudpickle"}
 SHARE_NOTHING = "they run on other machines, so let calls return the values"
 _DISK_SHUFFLE = (
     "Dask would shuffle through a directory that the workers do not share, and lose rows. "

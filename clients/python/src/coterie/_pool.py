@@ -16,11 +16,12 @@ from collections.abc import Callable, Iterable, Iterator
 from multiprocessing.context import BaseContext
 from typing import Any
 
-from . import _errors, _spawn
-from ._batching import Result
-from ._calls import run_chunk
+from . import _errors
 from ._executor import Executor
-from ._submission import Submission
+from ._pools._batching import Result
+from ._pools._submission import Submission
+from ._state import _spawn
+from ._worker._calls import run_chunk
 
 #: The number of a result object, the task's place in it, a function, and its arguments and keywords.
 _Task = tuple[int, int, Callable[..., Any], Any, dict[str, Any]]

@@ -6,9 +6,9 @@ import base64
 from collections.abc import Iterable, Iterator
 from typing import Any
 
+from ._connection._lease import Lease, is_in_time, now
+from ._connection._transport import Transport, milliseconds, segment, waits
 from ._errors import CoterieError, LeaseLost
-from ._lease import Lease, is_in_time, now
-from ._transport import Transport, milliseconds, segment, waits
 
 _DEFAULT_PRIORITY = 1024
 #: As in `coterie work`, a job that has failed waits for a second, and twice as long after each further attempt, up to this.

@@ -1,17 +1,10 @@
-"""Reads the records of a job's result stream."""
+"""The result of one shard."""
 
 from __future__ import annotations
 
 import io
-import json
 import tarfile
-from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import Any
-
-from ._errors import CoterieError
-from ._protocol import FRAME
-from ._transport import Transport, error_from
 
 
 @dataclass(frozen=True)
@@ -43,66 +36,3 @@ def unpack(data: bytes) -> dict[str, bytes]:
         return {}
     with tarfile.open(fileobj=io.BytesIO(data), mode="r:") as archive:
         return {entry.name: file.read() for entry in archive if entry.isfile() and (file := archive.extractfile(entry))}
-
-
-class RecordReader:
-    def __init__(self, chunks: Iterator[bytes]) -> None:
-        self._chunks, self._rest = chunks, memoryview(b"")
-
-    def read(self, size: int) -> bytes:
-        parts = []
-        while size > 0:
-            if not self._rest:
-                self._rest = memoryview(next(self._chunks, b""))
-            if not self._rest:
-                raise CoterieError("unavailable", "the result stream ended early")
-            parts.append(self._rest[:size])
-            self._rest, size = self._rest[size:], size - len(parts[-1])
-        return b"".join(parts)
-
-    def is_at_end(self) -> bool:
-        self._rest = self._rest or memoryview(next(self._chunks, b""))
-        return not self._rest
-
-    def head(self) -> dict[str, Any] | None:
-        """Reads the JSON head of the next record. Returns None for a heartbeat."""
-        (size,) = FRAME.unpack(self.read(FRAME.size))
-        return json.loads(self.read(size)) if size else None
-
-    def result(self, head: dict[str, Any]) -> ShardResult:
-        stderr, output, files = (self.read(head[key]) for key in ("stderrBytes", "outputBytes", "filesBytes"))
-        is_done, text, discarded = head["state"] == "done", stderr.decode("utf-8", "replace"), head.get("discarded") or ""
-        return ShardResult(head["shard"], is_done, head["node"], head["exitCode"], head["error"] or "", output, text, files, discarded)
-
-
-class ResultStream:
-    """Yields results, and None for each heartbeat. It resumes at another node after a failure, and may then repeat results."""
-
-    def __init__(self, transport: Transport, path: str, only_mine: bool) -> None:
-        self._transport, self._path = transport, path
-        self._query: dict[str, str | int] = {"mine": 1} if only_mine else {}
-        self.position = 0
-        self.run: int | None = None
-        #: The job's document once it has ended, and how many of its results had been removed.
-        self.end: dict[str, Any] = {}
-        self.removed = 0
-
-    def __iter__(self) -> Iterator[ShardResult | None]:
-        return self._transport.stream(f"{self._path}/results", lambda: self._query | {"from": self.position}, self._parse)
-
-    def _parse(self, chunks: Iterator[bytes]) -> Iterator[ShardResult | None]:
-        reader = RecordReader(chunks)
-        while True:
-            if (head := reader.head()) is None:
-                yield None
-                continue
-            if "end" not in head and "shard" not in head:
-                raise error_from(head)
-            if self.run not in (None, head.get("end", head)["run"]):
-                raise CoterieError("conflict", "the job was retried while its results were read", "read them again")
-            if "end" in head:
-                self.end, self.removed = head["end"], head["removed"]
-                return
-            result = reader.result(head)
-            self.position, self.run = head["position"], head["run"]
-            yield result

@@ -20,8 +20,8 @@ import joblib
 from joblib.parallel import BatchedCalls, ParallelBackendBase
 
 from ._arrays import is_shared_by_joblib
-from ._batching import TimedFuture, next_size
 from ._executor import Executor
+from ._pools._batching import TimedFuture, next_size
 from ._spare import Spare
 
 #: What `n_jobs=-1` means to code that asks before any worker has started.

@@ -1,0 +1,1 @@
+"""Finds a cluster, and gets requests to it through failures of nodes and of the network."""

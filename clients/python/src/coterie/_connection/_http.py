@@ -1,0 +1,163 @@
+"""HTTP/1.1 over connections that are kept for further requests. A general client would double the time of a small call."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import socket
+import ssl
+import time
+import zlib
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+from urllib.parse import quote, urlsplit
+
+from .._errors import CoterieError
+from . import _relay
+
+_CONNECT_SECONDS = 3.0
+_IDLE_SECONDS = 30.0
+#: The timeout applies to each write or read of at most this size, so a large body can take longer on a slow link.
+_BLOCK_BYTES = 256 << 10
+_SAMPLE_BYTES = 16 << 10
+
+
+@contextlib.contextmanager
+def _network(url: str) -> Iterator[None]:
+    """Tells failures of the connection from those of the caller's files, which are an `OSError` too."""
+    try:
+        yield
+    except (OSError, http.client.HTTPException, zlib.error) as error:
+        raise CoterieError("noCluster", f"{url}: {str(error) or type(error).__name__}") from None
+
+
+def _gunzipped(chunks: Iterable[bytes]) -> Iterator[bytes]:
+    """Expands a block at a time, because a chunk can hold a thousand times its size."""
+    decoder = zlib.decompressobj(16 + zlib.MAX_WBITS)
+    for chunk in chunks:
+        block = decoder.decompress(chunk, _BLOCK_BYTES)
+        while block:
+            yield block
+            block = decoder.decompress(decoder.unconsumed_tail, _BLOCK_BYTES)
+    if not decoder.eof or decoder.unused_data:
+        raise zlib.error("the compressed body was cut or damaged")
+
+
+def is_compressible(data: bytes) -> bool:
+    sample = data[max(0, len(data) - _SAMPLE_BYTES) // 2 :][:_SAMPLE_BYTES]
+    return len(zlib.compress(sample, 1)) < 0.9 * len(sample)
+
+
+def is_remote(url: str) -> bool:
+    """Tokens leave a machine only over HTTPS, and HTTPS on loopback usually leads into a tunnel."""
+    return url.startswith("https:")
+
+
+class Response(http.client.HTTPResponse):
+    is_complete = False
+
+    def chunks(self) -> Iterator[bytes]:
+        """Yields the body as it arrives. Raises if it is cut."""
+        with _network(self.url):
+            chunks = iter(lambda: self.read1(_BLOCK_BYTES), b"")
+            yield from _gunzipped(chunks) if self.headers.get("Content-Encoding") == "gzip" else chunks
+            if self.length:
+                raise http.client.IncompleteRead(b"", self.length)
+        self.is_complete = True
+
+    def body(self) -> bytes:
+        return b"".join(self.chunks())
+
+
+def _is_usable(connection: socket.socket) -> bool:
+    """An idle connection has something to read only if the node has closed it."""
+    connection.setblocking(False)
+    try:
+        connection.recv(1)
+    except OSError as error:
+        return isinstance(error, BlockingIOError | ssl.SSLWantReadError)
+    return False
+
+
+class Connections:
+    """Safe across threads, but not across a fork. It ignores proxy variables, because a proxy would see the token of a plain request."""
+
+    def __init__(self, tls: ssl.SSLContext, relay: Path | None = None) -> None:
+        self._tls = tls
+        self._relay = relay
+        #: By URL, the idle connections and when they expire.
+        self._idle: dict[str, list[tuple[socket.socket, float]]] = {}
+        self._is_closed = False
+
+    def close(self) -> None:
+        """A connection that is in use is closed at the end of its request."""
+        self._is_closed = True
+        for idle in list(self._idle.values()):
+            with contextlib.suppress(IndexError):
+                while True:
+                    idle.pop()[0].close()
+
+    def _connect(self, url: str, timeout: float) -> socket.socket:
+        with contextlib.suppress(IndexError):
+            while True:
+                connection, expiry = self._idle.setdefault(url, []).pop()
+                if time.monotonic() < expiry and _is_usable(connection):
+                    return connection
+                connection.close()
+        parts = urlsplit(url)
+        with _network(url):
+            connection = _relay.dial(self._relay, parts, timeout)
+            return self._tls.wrap_socket(connection, server_hostname=parts.hostname) if parts.scheme == "https" else connection
+
+    @contextlib.contextmanager
+    def request(
+        self, url: str, method: str, target: str, headers: Mapping[str, str], body: bytes | Iterable[bytes], timeout: float
+    ) -> Iterator[Response]:
+        """`url` is the node's, and `target` the encoded path and query. Raises `noCluster` if the connection fails."""
+        connection, response = self._connect(url, min(timeout, _CONNECT_SECONDS)), None
+        try:
+            connection.settimeout(timeout)
+            is_sent = _send(connection, url, _message(url, method, target, headers, body))
+            with _network(url):
+                response = Response(connection)
+                response.url = url
+                response.begin()
+            yield response
+        finally:
+            if response:
+                response.close()
+            if response and response.is_complete and is_sent and not response.will_close and not self._is_closed:
+                self._idle[url].append((connection, time.monotonic() + _IDLE_SECONDS))
+            else:
+                connection.close()
+
+
+def _message(url: str, method: str, target: str, headers: Mapping[str, str], body: bytes | Iterable[bytes]) -> Iterator[bytes]:
+    """A body that is not `bytes` and has no `Content-Length` among the headers is sent in chunks."""
+    for name, value in headers.items():
+        if "\n" in value or "\r" in value:
+            raise CoterieError("badInput", f"the value of the header {name} has a line break; check the token")
+    parts = urlsplit(url)
+    head = f"{method} {quote(parts.path, safe='/%')}{target} HTTP/1.1\r\nHost: {parts.netloc.rpartition('@')[2]}\r\n"
+    head += "".join([f"{name}: {value}\r\n" for name, value in headers.items()])
+    if isinstance(body, bytes):
+        yield f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body
+    elif "Content-Length" in headers:
+        yield f"{head}\r\n".encode()
+        yield from body
+    else:
+        yield f"{head}Transfer-Encoding: chunked\r\n\r\n".encode()
+        yield from (b"%x\r\n%b\r\n" % (len(chunk), chunk) for chunk in body if chunk)
+        yield b"0\r\n\r\n"
+
+
+def _send(connection: socket.socket, url: str, message: Iterable[bytes]) -> bool:
+    """Returns False if the node has stopped reading. Its answer may then say why."""
+    for data in message:
+        with _network(url):
+            try:
+                for start in range(0, len(data), _BLOCK_BYTES):
+                    connection.sendall(memoryview(data)[start : start + _BLOCK_BYTES])
+            except (ConnectionError, ssl.SSLError):
+                return False
+    return True

@@ -1,0 +1,1 @@
+"""The user's files: listing and packing them, and installing those that come back."""

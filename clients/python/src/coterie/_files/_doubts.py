@@ -1,0 +1,31 @@
+"""Reports a doubt, such as a file that is left out of a job: as a warning, or for a job with `strict` as an error."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from contextvars import ContextVar
+
+from .._errors import CoterieError, log
+
+_IS_STRICT: ContextVar[bool] = ContextVar("is_strict", default=False)
+
+
+def doubt_error(text: str, code: str = "badInput") -> CoterieError:
+    return CoterieError(code, text, "in a strict job this is an error")
+
+
+def doubt(text: str) -> None:
+    if _IS_STRICT.get():
+        raise doubt_error(text)
+    log.warning("coterie: %s", text)
+
+
+@contextlib.contextmanager
+def strictly(is_strict: bool) -> Iterator[None]:
+    """Within this context, `doubt` raises an error if `is_strict` is true."""
+    token = _IS_STRICT.set(is_strict)
+    try:
+        yield
+    finally:
+        _IS_STRICT.reset(token)

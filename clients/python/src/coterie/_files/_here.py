@@ -1,0 +1,71 @@
+"""The fields of a request for a job that runs in the submitter's directory."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import time
+import warnings
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+from .._errors import CoterieError, JobWarning
+from ._archive import StrPath
+
+
+def directory(here: bool | StrPath | None) -> str | None:
+    """The absolute path that `here` stands for."""
+    if here is None or here is False:
+        return None
+    return os.path.realpath("." if here is True else here)
+
+
+def _mark(path: str) -> bool:
+    """Advances the directory's ctime, which tells it from a copy on a cloned disk. Returns False if this user may not."""
+    # The owner can leave the modification time alone. Others need write access, and must set both times to the present.
+    with contextlib.suppress(OSError):
+        os.utime(path, ns=(time.time_ns(), os.stat(path).st_mtime_ns))
+        return True
+    with contextlib.suppress(OSError):
+        os.utime(path)
+        return True
+    return False
+
+
+def fields(here: bool | StrPath | None) -> dict[str, str]:
+    """The field `here`, and `hereIdentity`, which tells the directory from another one at the same path on a node."""
+    if (path := directory(here)) is None:
+        return {}
+    if not os.path.isdir(path):
+        return {"here": path}
+    if not _mark(path):
+        consequence = "a node with an equal local copy would use that"
+        warnings.warn(f"you cannot write to {path}, so nodes cannot prove that they share it; {consequence}", JobWarning, stacklevel=4)
+    status = os.stat(path)
+    return {"here": path, "hereIdentity": f"{status.st_ino}:{status.st_ctime_ns}"}
+
+
+def _umask() -> int:
+    with contextlib.suppress(OSError):
+        for line in Path("/proc/self/status").read_bytes().splitlines():
+            if line.startswith(b"Umask:"):
+                return int(line.split()[1], 8)
+    # os.umask reads the value only by changing it. Files that other threads create meanwhile become private.
+    mask = os.umask(0o077)
+    os.umask(mask)
+    return mask
+
+
+def with_umask(create: Callable[[Mapping[str, object]], Any], body: Mapping[str, object]) -> Any:
+    """Calls `create` with the request for a job, to which it adds this process's umask if the job has `here`."""
+    if "here" not in body or (mask := _umask()) == 0o022:
+        return create(body)
+    try:
+        return create({**body, "hereUmask": mask})
+    except CoterieError as error:
+        # A console of an earlier release refuses the field, with this sentence.
+        if error.code != "badInput" or "unknown field hereUmask" not in str(error):
+            raise
+    warnings.warn(f"this cluster's release gives jobs the umask 022, not your {mask:03o}; upgrade it", JobWarning, stacklevel=5)
+    return create(body)

@@ -1,0 +1,37 @@
+"""The keywords with which a job takes data from other jobs."""
+
+from __future__ import annotations
+
+import os
+from typing import Any
+
+from ._job import Job
+
+
+def _id(job: Job | str) -> str:
+    return job.id if isinstance(job, Job) else job
+
+
+def take_fields(options: dict[str, Any], query: dict[str, str]) -> dict[str, object]:
+    """Returns the request's fields for `from_job`. The cluster cuts that data, so the options for cutting leave `options` and `query`."""
+    if options["each"] is not None and not options["each"]:
+        raise ValueError("each needs a job")
+    for keyword in ("file_from", "each", "after"):
+        jobs = options[keyword]
+        options[keyword] = [_id(job) for job in ([jobs] if isinstance(jobs, Job | str) else jobs or ())] or None
+    if options["each"] and options["input"] is not None:
+        raise ValueError("each cannot be combined with input")
+    if options["from_job"] is None:
+        return {}
+    options["from_job"] = _id(options["from_job"])
+    if given := [keyword for keyword in ("input", "args", "rows") if options[keyword] is not None]:
+        raise ValueError(f"from_job cannot be combined with {given[0]}")
+    patterns, options["shard_files"] = options["shard_files"], None
+    fields: dict[str, object] = {"records": query.get("records"), "header": options["header"], "decompress": options["decompress"]}
+    query.clear()
+    if patterns is not None:
+        listed = [patterns] if isinstance(patterns, str | os.PathLike) else list(patterns)
+        if not listed:
+            raise ValueError("shard_files needs a pattern")
+        fields["fromFiles"] = [os.fspath(pattern) for pattern in listed]
+    return fields

@@ -1,0 +1,353 @@
+"""Scatter jobs: creating one, and reading its results."""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+import warnings
+from collections.abc import Generator, Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Any
+from urllib.parse import unquote
+
+from .._connection._transport import Transport, milliseconds, segment, waits
+from .._connection._upload import Upload
+from .._errors import CoterieError, JobFailed, JobWarning, log, shard_name
+from .._files._archive import StrPath, Tree, pack, project_tree
+from .._files._doubts import doubt_error, strictly
+from .._files._here import with_umask
+from .._files._output import OutputFolder
+from .._job_logs import LogChunk, RunningShard
+from .._results import ShardResult, unpack
+from . import _map_results
+from ._keywords import FIELDS, RETRY_FIELDS, Retrier
+from ._keywords import duration as duration
+from ._log_stream import LogStream
+from ._pieces import send
+from ._result_stream import ResultStream
+from ._waits import WaitLog
+
+#: A larger archive is offered by its digest before it is sent.
+_OFFERED_BYTES = 1 << 20
+#: How long a node waits for a job's root that is being replaced.
+_ROOT_SECONDS = 35
+
+
+class Job(Retrier):
+    """A job in the cluster. It needs no client to run; `Cluster.job(id)` finds it again."""
+
+    def __init__(self, transport: Transport, id: str) -> None:
+        self.id = id
+        self._transport, self._path = transport, job_path(id)
+        #: Whether a complete read lets the cluster remove the results when it needs room.
+        self._acknowledges = False
+        self._has_read_output = self._has_read_shards = self._has_read_merge_files = False
+        #: The cluster's warnings about the job's options, if this client has created it.
+        self._warnings: list[str] = []
+        #: The run whose failed shards have been warned about.
+        self._warned_run: int | None = None
+
+    def __repr__(self) -> str:
+        return f"<coterie.Job {self.id}>"
+
+    def status(self) -> dict[str, Any]:
+        """The document of `coterie gather show --json`."""
+        return self._status(0)
+
+    def _status(self, wait: float) -> dict[str, Any]:
+        query = {"timeoutMilliseconds": milliseconds(wait)}
+        status: dict[str, Any] = self._transport.call("GET", f"{self._path}/wait", query=query, wait=wait)
+        return status
+
+    def wait(self, timeout: float | None = None) -> dict[str, Any]:
+        """The job's document once it has ended, in whatever state. Raises `TimeoutError` if it still runs."""
+        wait_log = WaitLog()
+        for seconds in waits(timeout, longest=WaitLog.SECONDS):
+            if (status := self._status(seconds))["state"] != "running":
+                return status
+            wait_log.check(lambda: status)
+        raise TimeoutError(f"job {self.id} still runs after {timeout} s")
+
+    def result(self, timeout: float | None = None) -> str:
+        """Waits for the output of the merge, or of all shards. Raises `JobFailed` if the job did not succeed."""
+        return self._output(timeout).decode("utf-8", "surrogateescape")
+
+    def result_bytes(self, timeout: float | None = None) -> bytes:
+        return self._output(timeout)
+
+    def merge_files(self, timeout: float | None = None) -> dict[str, bytes]:
+        """Waits for the regular files that the merge wrote into `$COTERIE_OUT`, by relative path."""
+        status = self._await_success(timeout)
+        self._warn_if_partial(status, stacklevel=3)
+        files = unpack(self._transport.download(f"{self._path}/shards/merge/files")[0])
+        self._has_read_merge_files = True
+        if self._has_read_output:
+            self._acknowledge(status)
+        return files
+
+    def save_files(self, directory: StrPath) -> None:
+        """Waits for the job, and writes what its shards and its merge have put into `$COTERIE_OUT` into a directory, as `--out` does.
+
+        Raises `JobFailed` after writing the files of the finished shards if the job did not succeed, and a conflict after writing all
+        other files if two shards wrote one name. Other files stay, with a warning.
+        """
+        folder, failure = OutputFolder(directory), None
+        try:
+            for result in self._results():
+                folder.install(result._archive, f"shard {result.shard}")
+        except JobFailed as error:
+            failure = error
+        if not failure and (status := self.status())["merge"] is not None:
+            folder.install(self._transport.download(f"{self._path}/shards/merge/files")[0], "the merge")
+            self._has_read_merge_files = not folder.clash
+        doubt = folder.doubt() if not failure and _is_strict(status) else None
+        if not doubt and (warning := folder.other_files_warning()):
+            warnings.warn(f"job {self.id}: {warning}", JobWarning, stacklevel=2)
+        if folder.clash or doubt:
+            self._has_read_shards = self._has_read_merge_files = False
+        if failure:
+            raise failure from folder.clash
+        if folder.clash:
+            raise folder.clash
+        if doubt:
+            raise doubt_error(f"job {self.id}: {doubt}", "failed")
+        if self._has_read_output:
+            self._acknowledge(status)
+
+    def _await_success(self, timeout: float | None) -> dict[str, Any]:
+        if (status := self.wait(timeout))["state"] not in ("succeeded", "partial"):
+            raise self._failure(status)
+        return status
+
+    def _failure(self, status: dict[str, Any]) -> JobFailed:
+        outputs: dict[int | None, str] = {}
+        for shard in (failure["shard"] for failure in status["failures"][:3]):
+            with contextlib.suppress(CoterieError):  # The job's failure matters more than why its output is missing.
+                if "\0" not in (text := self._failed_output("setup" if shard is None else shard)[-3_000:]):
+                    outputs[shard] = "\n".join(text.rstrip().splitlines()[-20:])
+        return JobFailed(status, outputs)
+
+    def _warn_if_partial(self, status: dict[str, Any], stacklevel: int) -> None:
+        if status["state"] != "partial" or status["run"] == self._warned_run:
+            return
+        total, failures = status["shards"]["total"], status["failures"][:3]
+        reasons = "; ".join(f"{shard_name(failure)}: {failure['error']}" for failure in failures if failure["shard"] is not None)
+        problem = f"{total - status['shards']['successful']} of {total} shards failed, so the result is incomplete"
+        warnings.warn(f"job {self.id}: {problem}{f' ({reasons})' if reasons else ''}", JobWarning, stacklevel=stacklevel)
+        self._warned_run = status["run"]
+
+    def _output(self, timeout: float | None) -> bytes:
+        status = self._await_success(timeout)
+        output, headers = self._transport.download(f"{self._path}/output")
+        self._warn_if_partial(status, stacklevel=4)
+        for note in map(unquote, headers.get_all("Coterie-Warning", [])):
+            if status["state"] != "partial" or " shards failed" not in note:
+                warnings.warn(f"job {self.id}: {note}", JobWarning, stacklevel=3)
+        # The files of shards come only with `results`, so this read may not have been complete.
+        if self._has_read_shards or "Coterie-Shards-With-Files" not in headers:
+            self._has_read_output = True
+            self._acknowledge(status)
+        return output
+
+    def _acknowledge(self, status: dict[str, Any]) -> None:
+        if not self._acknowledges or status["state"] != "succeeded":
+            return
+        try:
+            if status["merge"] is None or self._has_read_merge_files or not self._merge_has_files():
+                self._transport.call("POST", f"{self._path}/acknowledge", {"position": 0, "run": status["run"], "whole": True}, timeout=0)
+        except CoterieError as error:
+            log.warning("coterie: job %s keeps its results, because they could not be acknowledged: %s", self.id, error)
+
+    def _merge_has_files(self) -> bool:
+        return any(self._transport.stream(f"{self._path}/shards/merge/files", dict, lambda chunks: chunks))
+
+    def results(self) -> Iterator[ShardResult]:
+        """Each shard's result as soon as it is stored, failed ones included. Raises `JobFailed` at the end if the job did not succeed."""
+        status = yield from self._results()
+        if status["merge"] is None:  # Otherwise the merge's output has not been read.
+            self._acknowledge(status)
+
+    def _results(self) -> Generator[ShardResult, None, dict[str, Any]]:
+        """Yields each shard's result once, and returns the job's document."""
+        stream, seen, done = ResultStream(self._transport, self._path, only_mine=False), set(), 0
+        has_warned, wait_log = False, WaitLog()
+        for result in stream:
+            if not result:
+                wait_log.check(self.status)
+            if result and result.shard not in seen:
+                seen.add(result.shard)
+                done += result.ok
+                if result.discarded and not has_warned:
+                    has_warned, remedy = True, "write into $COTERIE_OUT to keep them; each result's `discarded` names its own"
+                    message = f"job {self.id}: files of shard {result.shard} were discarded: {result.discarded} ({remedy})"
+                    warnings.warn(message, JobWarning, stacklevel=3)
+                yield result
+        if stream.end["state"] not in ("succeeded", "partial"):
+            raise self._failure(stream.end)
+        if stream.removed:
+            raise CoterieError("notFound", f"{stream.removed} results of job {self.id} were delivered before, and have been removed")
+        if (missing := stream.end["shards"]["successful"] - done) > 0:
+            raise CoterieError("notFound", f"{missing} results of job {self.id} are lost", "submit the job again")
+        self._warn_if_partial(stream.end, stacklevel=4)
+        for warning in filter(None, [*stream.end.get("sourceWarnings", []), stopped_attempts(stream.end), unfit_nodes(stream.end)]):
+            warnings.warn(f"job {self.id}: {warning}", JobWarning, stacklevel=3)
+        self._has_read_shards = True
+        return stream.end
+
+    def values(self, timeout: float | None = None, *, out: StrPath | None = None, default: object = ...) -> list[Any]:
+        """Waits for the results of `Cluster.map`, in order. Raises `JobFailed` if a call has none, unless there is a `default`."""
+        return _map_results.values(self._transport, self._path, self._await_map(timeout), out, default)
+
+    def failures(self, timeout: float | None = None) -> dict[int, str]:
+        """Waits for the end of `Cluster.map`, and returns the output and traceback of each failed call, by the index of its item."""
+        self._await_map(timeout)
+        return _map_results.failures(self._transport, self._path)
+
+    def _await_map(self, timeout: float | None) -> dict[str, Any]:
+        if _map_results.MAP_LEAF not in self.status()["leaf"]:
+            raise ValueError(f"job {self.id} was not started by Cluster.map: read it with result() or results()")
+        return self.wait(timeout)
+
+    def cancel(self) -> None:
+        self._transport.call("POST", f"{self._path}/cancel", once=True)
+
+    def cancel_shards(self, shards: Iterable[int], *, only_waiting: bool = False) -> list[int]:
+        """Stops these shards, which then count as failed, while the job continues. Returns those that are cancelled.
+
+        `only_waiting` spares the shards that have begun.
+        """
+        numbers = sorted(set(shards))
+        cancelled: list[int] = []
+        for start in range(0, len(numbers), 10_000):
+            body = {"shards": numbers[start : start + 10_000], "onlyWaiting": only_waiting}
+            cancelled += self._transport.call("POST", f"{self._path}/cancel-shards", body, wait=_ROOT_SECONDS)["cancelled"]
+        return cancelled
+
+    def running(self) -> list[RunningShard]:
+        """The attempts that run now, by shard."""
+        shards = self._transport.call("GET", f"{self._path}/running", wait=_ROOT_SECONDS)["shards"]
+        return [RunningShard(item["shard"], item["attempt"], item["node"], item["input"], item["milliseconds"] / 1000) for item in shards]
+
+    def logs(self, shard: int | None = None, *, follow: bool = False, running: bool = False) -> Iterator[LogChunk]:
+        """The standard error of the shards, and the standard output of those that run or have failed.
+
+        `follow` continues until the job, or the chosen shard, has ended. `running` leaves out finished shards.
+        """
+        return filter(None, LogStream(self._transport, self._path, shard, follow, running))
+
+    def failed_output(self, shard: int) -> str:
+        """The last MiB of standard output of a failed shard's last attempt."""
+        return self._failed_output(f"{shard:d}")
+
+    def _failed_output(self, part: int | str) -> str:
+        return self._transport.download(f"{self._path}/shards/{part}/failed-output")[0].decode("utf-8", "replace")
+
+    def failed_files(self, shard: int) -> dict[str, bytes]:
+        """The regular files that a failed shard's last attempt wrote into `$COTERIE_OUT`, by relative path."""
+        return unpack(self._failed_archive(shard))
+
+    def _failed_archive(self, shard: int) -> bytes:
+        return self._transport.download(f"{self._path}/shards/{shard:d}/failed-files")[0]
+
+    def save_failed_files(self, directory: StrPath) -> list[int]:
+        """Writes the files of each failed shard's last attempt into `directory/failed-N`, and returns those shards."""
+        saved = []
+        for shard in self._transport.call("GET", f"{self._path}/failed")["shards"]:
+            if archive := self._failed_archive(shard):
+                folder = OutputFolder(Path(directory, f"failed-{shard}"))
+                folder.install(archive, f"shard {shard}")
+                if warning := folder.other_files_warning():
+                    warnings.warn(f"job {self.id}: {warning}", JobWarning, stacklevel=2)
+                saved.append(shard)
+        return saved
+
+    def _retry(
+        self, command: str | None, merge: str | None, workdir: StrPath | None, files: Iterable[StrPath], changes: dict[str, Any]
+    ) -> None:
+        given = ((RETRY_FIELDS[keyword], value) for keyword, value in changes.items() if value is not None)
+        body = {name: convert(value) for (name, convert), value in given}
+        body |= {name: value for name, value in {"leaf": command or None, "merge": merge}.items() if value is not None}
+        with strictly(bool(workdir or files) and _is_strict(self.status())):
+            tree = project_tree(workdir, files)
+        if tree:
+            with pack(tree) as archive:
+                body["archive"] = send(self._transport, self._path, "retry-files", Upload(archive, is_archive=True), {})["archive"]
+        for warning in self._transport.call("POST", f"{self._path}/retry", body, once=True).get("warnings", []):
+            warnings.warn(f"job {self.id}: {warning}", JobWarning, stacklevel=3)
+
+    def delete(self) -> list[str]:
+        """Removes a job that has ended, with its results. Returns the ids of the jobs for which those are kept."""
+        return list(self._transport.call("DELETE", self._path, once=True).get("keptFor", []))
+
+
+def _is_strict(status: dict[str, Any]) -> bool:
+    return "strict" in status["options"]
+
+
+def stopped_attempts(status: dict[str, Any]) -> str | None:
+    """A warning if attempts of a job with `here` have ended with their leaf, and may have left files half written."""
+    if not (stopped := status.get("stoppedAttempts")):
+        return None
+    others = f" (and so were {stopped['count'] - 1} more)" * (stopped["count"] > 1)
+    attempt = f"an attempt of shard {stopped['firstShard']} was stopped with its leaf on node {stopped['firstNode']}"
+    return f"{attempt}{others}; the shard started again afterwards, without using a retry"
+
+
+def unfit_nodes(status: dict[str, Any]) -> str | None:
+    """A warning if the job has left out nodes on which its program is missing or its setup fails."""
+    if not (proven := [node for node in status.get("unfitNodes", []) if node["proven"]]):
+        return None
+    names = list(dict.fromkeys(node["node"] for node in proven))
+    who = f"node {names[0]} was" if len(names) == 1 else f"nodes {', '.join(names)} were"
+    return f"{who} left out, because the job works elsewhere but not there ({proven[0]['node']}: {proven[0]['reason']})"
+
+
+def job_path(id: str) -> str:
+    return f"/v1/gathers/{segment(id)}"
+
+
+def discard(job: Job) -> None:
+    """Stops and removes a job. If the cluster cannot be reached, it cancels an open job itself, and removes it later."""
+    for step in (job.cancel, job.delete):
+        try:
+            step()
+        except CoterieError as error:
+            if error.code != "conflict":
+                return
+
+
+@contextlib.contextmanager
+def opening(transport: Transport, options: Mapping[str, object], tree: Tree) -> Iterator[Job]:
+    """Creates a job and ships its files. The caller sends its input; if that fails, the job is discarded."""
+    with pack(tree) as archive:
+        body = {"name": f"python-{secrets.token_hex(6)}"} | {key: value for key, value in options.items() if value is not None}
+        document = with_umask(lambda fields: transport.call("POST", "/v1/gathers", fields, once=True), body | {"open": True})
+        job = Job(transport, document["id"])
+        job._warnings = document.get("warnings", [])
+        try:
+            if tree:
+                upload = Upload(archive, is_archive=True)
+                query = {"sha256": upload.sha256.hex()}
+                if upload.size < _OFFERED_BYTES or not offer(transport, job, query):
+                    send(transport, job_path(job.id), "files", upload, query)
+            yield job
+        except BaseException:
+            discard(job)
+            raise
+
+
+def offer(transport: Transport, job: Job, query: Mapping[str, str]) -> bool:
+    """Gives the job the archive with the query's `sha256`. Returns False if the cluster does not have it."""
+    try:
+        transport.call("PUT", f"{job._path}/files", query=query)
+    except CoterieError as error:
+        if error.code != "notFound":
+            raise
+        return False
+    return True
+
+
+def job_fields(options: Mapping[str, object]) -> dict[str, object]:
+    """The keywords of `Cluster.submit` as the fields of a request."""
+    given = ((FIELDS[keyword], value) for keyword, value in options.items() if keyword in FIELDS)
+    return {name: None if value is None else convert(value) for (name, convert), value in given}

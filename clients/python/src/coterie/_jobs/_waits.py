@@ -1,0 +1,26 @@
+"""Logs why a job waits, for callers that block on it."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from .._errors import log
+
+
+class WaitLog:
+    #: Shorter waits are not worth a message, and the job's document is read at most this often.
+    SECONDS = 5.0
+
+    def __init__(self) -> None:
+        self._checked = time.monotonic()
+        self._logged: list[str] = []
+
+    def check(self, read_status: Callable[[], Mapping[str, Any]]) -> None:
+        if time.monotonic() - self._checked < self.SECONDS * 0.9:
+            return
+        status, self._checked = read_status(), time.monotonic()
+        if (reasons := status.get("waiting")) and reasons != self._logged:
+            self._logged = reasons
+            log.warning("coterie: job %s waits: %s", status["id"], "; ".join(reasons))

@@ -1,0 +1,1 @@
+"""Runs calls as the shards of jobs, for executors, pools and durable maps."""

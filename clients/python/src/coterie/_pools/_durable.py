@@ -1,0 +1,126 @@
+"""Maps that outlive their client: a job with one shard for each call, which fails if the call does."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from .._connection._transport import Transport
+from .._files._archive import Tree
+from .._jobs._job import Job, duration
+from .._jobs._map_results import MAP_LEAF
+from .._protocol import FRAME, STREAM_BYTES, VALUES, Batch, encode
+from .._shipping import _python_check
+from .._shipping._environment import Environment
+from .._shipping._layers import opening_with
+from .._shipping._options import WorkerOptions
+from .._shipping._packing import PackedFunction
+from .._state._values import Part, Value, total_size
+from ._batching import MAX_BYTES
+from ._lane import MAX_SHARDS
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+_Call = tuple[tuple[Part, Part, Part], tuple[Value, ...]]
+
+
+class Maps:
+    """The part of `Cluster` that submits functions."""
+
+    _transport: Transport
+
+    def map(
+        self,
+        fn: Callable[..., object],
+        *iterables: Iterable[Any],
+        name: str | None = None,
+        keep: float | None = None,
+        cache: bool = False,
+        return_files: bool = False,
+        **options: Unpack[WorkerOptions],
+    ) -> Job:
+        """Starts a job that calls `fn` for each item, and returns once the cluster has stored all calls.
+
+        Any process with the same credential can read `job.values()`, until `keep` seconds after the end, by default 7 days. With
+        `cache`, a call whose code and arguments equal those in an earlier such job gets its result from there. With `return_files`,
+        the job also stores what calls write into their working directory. The other options are those of `Executor`.
+        """
+        if not iterables:
+            raise TypeError("map needs at least one iterable")
+        environment = Environment(options, returns_files=return_files, is_durable=True, is_cached=cache)
+        environment.begin()
+        calls = list(_pickled(PackedFunction(environment.packer, fn), environment, zip(*iterables, strict=False)))
+        code = environment.cached_snapshot() if cache else environment.snapshot(is_idle=False)
+        if environment.packages.is_automatic:
+            environment.packages.ship(None, is_generous=True)  # No client will be there to ship more later.
+        if (
+            environment.packages.may_ship_interpreter
+            and not options.get("here")
+            and _python_check.is_missing(self._transport, environment.fields)
+        ):
+            environment.packages.ship_interpreter()
+        shipped = {value for call in calls for value in call[1] if value.is_shared or _size(call) > STREAM_BYTES}
+        fields = environment.fields | {"name": name, "keep": duration(keep), "leaf": MAP_LEAF}
+        fields |= {"streamLeaf": True, "frames": True, "unordered": True}
+        # Each node that cannot run the calls can cost a shard one attempt.
+        fields["retries"] = min(100, 2 + len(self._transport.call("GET", "/v1/members")["members"]))
+        selection = environment.packages.selection()
+        tree = environment.tree(code, selection, ())
+        with (
+            tempfile.TemporaryDirectory() as directory,
+            opening_with(self._transport, fields, tree | _as_files(shipped, directory), environment.layers(selection, tree)) as job,
+        ):
+            first = 0
+            for frames in _requests(calls, shipped, options.get("call_timeout")):
+                self._transport.call("POST", f"{job._path}/shards", b"".join(frames), query={"first": first})
+                first += len(frames)
+            self._transport.call("POST", f"{job._path}/shards", query={"first": first, "end": 1})
+        return job
+
+
+def _pickled(function: PackedFunction, environment: Environment, items: Iterable[tuple[object, ...]]) -> Iterator[_Call]:
+    store = environment.packer.store
+    # As `Value`s, the callable and its definitions are stored once with the job's files, and not in each shard.
+    callable_, common = store.whole(function.function), store.whole(function.definitions)
+    store.use(callable_, common)  # Marks them as shared even for one item, so the job's files never depend on the count.
+    for index, args in enumerate(items):
+        if index == MAX_SHARDS:
+            raise ValueError(f"a job has at most {MAX_SHARDS:,} calls: let each call take several items")
+        arguments, definitions = function.call((args, {}))
+        if len(arguments) > STREAM_BYTES // 2:
+            arguments = store.whole(arguments)
+        parts = common if definitions is function.definitions else store.whole(definitions), callable_, arguments
+        yield parts, store.use(*parts)
+
+
+def _as_files(values: Iterable[Value], directory: str) -> Tree:
+    """Writes the values into files for the job's archive, because together they may not fit into memory."""
+    tree: Tree = {}
+    for value in values:
+        tree[f"{VALUES}/{value.digest}"] = path = Path(directory, value.digest)
+        path.write_bytes(value.read())
+        os.utime(path, (0, 0))
+    return tree
+
+
+def _size(call: _Call) -> int:
+    return len(call[0][2]) + total_size(value for value in call[1] if not value.is_shared)
+
+
+def _requests(calls: list[_Call], shipped: set[Value], call_timeout: float | None) -> Iterator[list[bytes]]:
+    frames: list[bytes] = []
+    size = 0
+    for parts, values in calls:
+        attached = {value.digest: value.read() for value in values if value not in shipped}
+        data = encode(Batch([parts], 0, call_timeout, STREAM_BYTES, attached))
+        if frames and size + len(data) > MAX_BYTES:
+            yield frames
+            frames, size = [], 0
+        frames.append(FRAME.pack(len(data)) + data)
+        size += len(data)
+    if frames:
+        yield frames

@@ -1,0 +1,1 @@
+"""What calls return, print, log and warn of, on its way from a worker to the user."""

@@ -1,0 +1,1 @@
+"""Prepares what workers need: pickled calls, the user's modules and data, packages and an interpreter."""

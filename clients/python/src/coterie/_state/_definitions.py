@@ -1,0 +1,371 @@
+"""A worker's copy of the globals and classes that cannot be imported, such as those of a script or a notebook.
+
+As in a process pool, all calls of a worker process share them, and see what the initializer and earlier calls have changed.
+Unlike there, the client can change them. The worker then replaces only those, unless the initializer has set them, and warns
+if what calls have stored in others may be derived from the old values.
+
+Pickles refer to the functions here. A token stands for an object of the client, which keeps that object alive.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import logging
+import pickle
+import random
+import sys
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from types import FunctionType, ModuleType, SimpleNamespace
+from typing import Any
+
+from .._attributes import Place
+from .._pickling import CACHED, Pickler, classes, load_parts, reduce_function, tokens
+from . import _class_hooks
+from ._shared import SharedObjects
+from ._stable import UNTRACKED
+
+_MISSING = object()
+_SINGLETONS = (type, FunctionType, ModuleType, logging.Logger, random.Random)
+#: A larger value is not checked for changes by the hooks of classes.
+_REGISTRY_BYTES = 1 << 20
+_Key = tuple[int, str]
+_Holder = dict[str, Any] | type
+#: Warnings that the client has not been sent yet.
+notes: list[str] = []
+#: The attributes that `Setting`s have set in this worker: by full name, the object that has each, and the attribute's name.
+settings: dict[str, tuple[object, str]] = {}
+
+
+def fingerprint(value: object, limit: int) -> bytes | None:
+    return _inspect(value, limit)[0]
+
+
+shared = SharedObjects(lambda value, limit: _inspect(value, limit, has_anchors=False)[0], notes)
+
+
+def _inspect(value: object, limit: int = sys.maxsize, has_anchors: bool = True) -> tuple[bytes | None, Pickler]:
+    """The fingerprint, or None if the value cannot be pickled in `limit` bytes, and a pickler whose memo lists its parts."""
+    digest = hashlib.sha256()
+
+    def write(data: bytes) -> None:
+        nonlocal limit
+        raw = pickle.PickleBuffer(data).raw()
+        if (limit := limit - len(raw)) < 0:
+            raise OverflowError
+        digest.update(raw)
+
+    pickler = _ShallowPickler(SimpleNamespace(write=write))
+    if has_anchors:
+        pickler.memo = {id(part): (index, part) for index, part in enumerate(_state.anchors)}  # Anchors count by identity only.
+    try:
+        pickler.dump(value)
+    except Exception:
+        return None, pickler
+    return digest.digest(), pickler
+
+
+def _mutable_parts(pickler: Pickler) -> set[int]:
+    def is_mutable(kind: type) -> bool:
+        is_plain_instance = kind.__hash__ is vars(object)["__hash__"] and kind.__dictoffset__ != 0 and not issubclass(kind, _SINGLETONS)
+        return kind.__hash__ is None or is_plain_instance
+
+    return {key for key, (_, part) in pickler.memo.copy().items() if is_mutable(type(part))} - set(map(id, _state.anchors))
+
+
+class _ShallowPickler(Pickler):
+    """Pickles a value for its fingerprint. It leaves out the globals of functions, which have fingerprints of their own."""
+
+    def __init__(self, file: object) -> None:
+        super().__init__(file)
+        self._strings: dict[str, str] = {}
+
+    def persistent_id(self, obj: object) -> str | None:
+        """Equal strings count as one, because which of them are identical depends on what the process has interned before.
+
+        An object that is shared with a module counts as its name, because its changes are tracked separately.
+        """
+        if type(obj) is str:
+            return self._strings.setdefault(obj, obj)
+        return ".".join(shared.places[id(obj)]) if id(obj) in shared.places else None
+
+    def reducer_override(self, obj: Any) -> Any:
+        if obj is vars(random)["_inst"]:  # Each process has its own random generator.
+            return getattr, (random, "_inst")
+        reduced = super().reducer_override(obj)
+        is_by_value = isinstance(obj, FunctionType) and reduced is not NotImplemented and len(reduced) == 6
+        return reduce_function(reduced, {})[0] if is_by_value else reduced
+
+
+@dataclass
+class _Variable:
+    """A global or a class attribute."""
+
+    holder: _Holder
+    name: str
+    #: The client's value and its fingerprint on arrival.
+    received: object = _MISSING
+    fingerprint: bytes | None = None
+    #: Numbers the `install` that brought the value. Values of the same one share the objects that they share in the client.
+    installation: int = 0
+    is_initialized: bool = False
+    #: How often the client had bound the name to another object.
+    binding: int = 0
+    #: The name of another variable that the client has changed since this one last arrived, for a warning.
+    outdated_by: str = ""
+
+    @property
+    def value(self) -> object:
+        return (self.holder if isinstance(self.holder, dict) else vars(self.holder)).get(self.name, _MISSING)
+
+    def set(self, value: object) -> None:
+        if value is self.value:
+            return
+        if isinstance(self.holder, dict):
+            self.holder.pop(self.name) if value is _MISSING else self.holder.update({self.name: value})
+        else:
+            delattr(self.holder, self.name) if value is _MISSING else setattr(self.holder, self.name, value)
+
+    def has_changed(self) -> bool:
+        value = self.value
+        return self.is_initialized or value is not self.received or value is not _MISSING and _inspect(value)[0] != self.fingerprint
+
+    def is_anchor(self) -> bool:
+        return any(self.value is each for each in _state.anchors)
+
+    def contents(self) -> bytes | None:
+        """A fingerprint that also covers anchors."""
+        return _inspect(self.value, _REGISTRY_BYTES, has_anchors=False)[0]
+
+    def has_cached_results(self) -> bool:
+        value = self.value
+        return isinstance(value, CACHED) and value.cache_info().currsize > 0
+
+    def may_be_cache(self) -> bool:
+        """Whether the value may derive from other globals. Counters and random generators do not; a class's attributes count singly."""
+        is_counter = type(self.value) is type(self.received) is int
+        return not (is_counter or isinstance(self.value, random.Random | type) or type(self.value).__module__.startswith("numpy.random"))
+
+
+class _State:
+    def __init__(self) -> None:
+        self.namespaces: dict[int, dict[str, Any]] = {}
+        self.sentinels: dict[int, object] = {}
+        self.variables: dict[_Key, _Variable] = {}
+        #: Each class that has arrived, by its `id`. This keeps it alive, since `classes` and `tokens` are weak.
+        self.classes: dict[int, type] = {}
+        #: Anchors are the objects among the globals that the initializer uses. Later definitions refer to them instead of copies.
+        self.anchors: list[object] = []
+        #: The user's modules that the initializer has imported.
+        self.modules: dict[str, dict[str, Any]] = {}
+        self.installed, self.installing, self.installations = b"", b"", 0
+        #: During an installation: the variables so far, and the worker's own values of those that it has changed.
+        self.arrived: dict[_Key, _Variable] = {}
+        self.changed: dict[_Key, object] = {}
+        #: During an installation that runs hooks of classes: the contents, before the first, of the values that the worker may keep.
+        self.before_hooks: dict[_Key, bytes | None] | None = None
+        self.modules_before_hooks: dict[str, bytes | None] = {}
+
+    def variable(self, holder: _Holder, name: str) -> _Variable:
+        return self.variables.setdefault((id(holder), name), _Variable(holder, name))
+
+    def expect(self, holder: _Holder, names: Iterable[str]) -> None:
+        for name in names:
+            if (key := (id(holder), name)) not in self.arrived:
+                variable = self.arrived[key] = self.variable(holder, name)
+                if variable.has_cached_results() or variable.has_changed():
+                    self.changed[key] = variable.value
+
+
+_state = _State()
+
+
+def forget() -> None:
+    """Later calls get the client's globals and classes again, whatever calls have done to them."""
+    global _state
+    _state = _State()
+    classes.clear()
+    tokens.clear()
+
+
+def namespace(token: int, basics: dict[str, Any]) -> dict[str, Any]:
+    if token not in _state.namespaces:
+        _state.namespaces[token] = _state.modules.get(basics.get("__name__", ""), basics)
+    return _state.namespaces[token]
+
+
+def of_script() -> list[dict[str, Any]]:
+    """The globals of the script that have arrived, and its classes by name."""
+    kinds = {kind.__name__: kind for kind in _state.classes.values() if kind.__module__ == "__main__"}
+    return [*(names for names in _state.namespaces.values() if names.get("__name__") == "__main__"), kinds]
+
+
+def sentinel(token: int) -> object:
+    return _state.sentinels.setdefault(token, object())
+
+
+def anchor(index: int) -> object:
+    return _state.anchors[index]
+
+
+def attach(place: Place, kind: type, args: tuple[object, ...]) -> object:
+    return shared.attach(place, kind, args)
+
+
+def choose(place: Place, copy: object) -> object:
+    return shared.choose(place, copy)
+
+
+def set_globals(holder: dict[str, Any], values: Mapping[str, object]) -> None:
+    if _state.modules.get(holder.get("__name__", "")) is holder:
+        values = {name: value for name, value in values.items() if name not in holder}
+    _state.expect(holder, values)
+    holder.update(values)
+
+
+def set_function_state(function: FunctionType, state: tuple[Callable[..., object], object, dict[str, object]]) -> None:
+    setter, own, used_globals = state
+    set_globals(function.__globals__, used_globals)
+    setter(function, own)
+
+
+def make_class(token: int, make: Callable[..., type], args: tuple[object, ...]) -> type:
+    """Makes the class of a token only once, because that runs `__init_subclass__`, which may register it somewhere."""
+    if token not in classes:
+        if any(type(arg) is str and arg == UNTRACKED for arg in args[4:]):
+            # The results of all workers that have this definition are then of one class.
+            tracker = hashlib.sha256(b"%d" % token + _state.installing).hexdigest()
+            args = (*args[:4], *(tracker if arg == UNTRACKED else arg for arg in args[4:]))
+        if _state.before_hooks is None and any(each in tokens or shared.is_users(each.__module__) for each in _class_hooks.owners(args)):
+            _state.modules_before_hooks = _delivered_to_modules()
+            own = {key: variable for key, variable in _state.variables.items() if key not in _state.arrived or variable.is_anchor()}
+            _state.before_hooks = {key: variable.contents() for key, variable in own.items()}
+        kind = _class_hooks.rebuild(make, args)
+        classes[token] = _state.classes[id(kind)] = kind
+        tokens[kind] = token
+    return classes[token]
+
+
+def set_class_state(kind: type, state: tuple[Callable[..., object], tuple[dict[str, object], object]]) -> None:
+    setter, own = state
+    _state.expect(kind, own[0].keys() - {"_abc_impl"})
+    setter(kind, own)
+
+
+def install(definitions: bytes) -> list[object]:
+    """Unpickles the client's globals and classes together, so that those which share objects still do. Returns the new anchors."""
+    if not definitions or definitions == _state.installed:
+        _state.installed = definitions or _state.installed  # The next comparison is then one of identity.
+        return []
+    _state.installed, _state.installing = b"", definitions
+    bindings = None
+    try:
+        *_, (bindings, anchors, contents) = load_parts(definitions, 5)
+        if _state.before_hooks is not None:
+            # Hooks have registered classes in values that already had them. The classes exist now, so fresh values stay as they are.
+            *_, (bindings, anchors, contents) = load_parts(definitions, 5)
+        for place, values in contents:
+            if shared.merge(place, values):
+                _state.modules_before_hooks.pop(".".join(place), None)
+                for variable in _state.variables.values():
+                    variable.outdated_by = place[1]
+    finally:
+        arrived, changed, _state.arrived, _state.changed = _state.arrived, _state.changed, {}, {}
+        before_hooks, _state.before_hooks = _state.before_hooks, None
+        _settle(arrived, changed, bindings)
+    if before_hooks is not None:
+        _report_hooks(before_hooks)
+    _state.installed = definitions
+    return list(anchors)
+
+
+def _delivered_to_modules() -> dict[str, bytes | None]:
+    """Fingerprints of the client's values in modules, by their full names."""
+    values = {name: getattr(holder, attribute, None) for name, (holder, attribute) in settings.items()}
+    values |= {".".join(place): value for place, value in shared.delivered().items()}
+    return {name: _inspect(value, _REGISTRY_BYTES, has_anchors=False)[0] for name, value in values.items()}
+
+
+def _report_hooks(before: dict[_Key, bytes | None]) -> None:
+    """Warns of what hooks have changed in the values that the worker keeps."""
+    changed = [_state.variables[key] for key, contents in before.items() if _state.variables[key].contents() != contents]
+    names = [variable.name for variable in changed if variable.is_anchor() or variable.has_changed()]
+    now = _delivered_to_modules()
+    names += [name for name, contents in _state.modules_before_hooks.items() if now.get(name) != contents]
+    for name in names:
+        problem = f"__init_subclass__ or a metaclass has run again in a worker, and changed {name}"
+        notes.append(f"{problem}: pass a spawn context")
+
+
+def _settle(arrived: dict[_Key, _Variable], changed: dict[_Key, object], bindings: dict[_Key, int] | None) -> None:
+    """After `install` has set the client's values, restores those of the worker that stay. `bindings` is None after an error."""
+    _state.installations += 1
+    for key in [key for key in changed if arrived[key].is_initialized or bindings is None]:
+        arrived.pop(key).set(changed.pop(key))
+    inspected = {key: _inspect(variable.value) for key, variable in arrived.items()}
+    same = {key for key, (fingerprint, _) in inspected.items() if fingerprint and fingerprint == arrived[key].fingerprint}
+    edited = {key for key in changed.keys() - same if changed[key] is arrived[key].received and arrived[key].fingerprint}
+    for (token, name), binding in (bindings or {}).items():
+        if (key := (id(_state.namespaces.get(token)), name)) in arrived and arrived[key].binding != binding:
+            arrived[key].binding = binding
+            same.discard(key)
+            edited.discard(key)
+    for name in sorted(key[1] for key in edited if not isinstance(changed[key], (type, FunctionType, CACHED))):
+        problem = f"both this process and calls have changed {name}, so workers have dropped the changes of the calls"
+        notes.append(f"{problem}: keep what calls change, such as a random number generator, in a global of its own")
+    if replaced := [key[1] for key in arrived.keys() - same if arrived[key].fingerprint]:
+        for variable in _state.variables.values():
+            variable.outdated_by = min(replaced)
+    kept = same & changed.keys()
+    for group in _sharing({key: _mutable_parts(pickler) for key, (_, pickler) in inspected.items()} if kept else {}):
+        if group <= same and len({arrived[key].installation for key in group}) == 1:
+            kept |= group if group & kept else set()
+        elif lost := group & kept:
+            kept -= lost
+            names, others = (", ".join(sorted(name for _, name in keys)) for keys in (lost, group))
+            remedy = "use them all in the initializer"
+            print(f"coterie: this worker has dropped its changes to {names}, because {others} share objects ({remedy})", file=sys.stderr)
+    for key, variable in arrived.items():
+        cause, variable.outdated_by = variable.outdated_by, ""
+        if key in kept:
+            variable.set(changed.get(key, variable.received))
+            if cause and key in changed and variable.may_be_cache():
+                problem = f"{cause} has changed, and workers keep what calls have stored in {variable.name}"
+                notes.append(f"{problem}: if that depends on {cause}, define {variable.name} again")
+        else:
+            variable.received, variable.fingerprint, variable.installation = variable.value, inspected[key][0], _state.installations
+
+
+def _sharing(parts: dict[_Key, set[int]]) -> list[set[_Key]]:
+    """The groups of variables that are connected by common parts."""
+    groups: list[tuple[set[_Key], set[int]]] = []
+    for key, own in parts.items():
+        joined = [group for group in groups if not own.isdisjoint(group[1])]
+        groups = [group for group in groups if own.isdisjoint(group[1])]
+        groups.append(({key}.union(*(keys for keys, _ in joined)), own.union(*(ids for _, ids in joined))))
+    return [keys for keys, _ in groups if len(keys) > 1]
+
+
+@contextlib.contextmanager
+def initializing(definitions: bytes) -> Iterator[None]:
+    """A context for the initializer. Later definitions do not overwrite the variables that it sets."""
+    anchors = install(definitions)
+    holders: list[_Holder] = [*_state.namespaces.values(), *_state.classes.values()]
+
+    def variables() -> list[_Variable]:
+        return [_state.variable(holder, name) for holder in holders for name in (holder if isinstance(holder, dict) else vars(holder))]
+
+    received = list(_state.variables.values())
+    before = {id(variable) for variable in variables()}
+    yield
+    for variable in received + [variable for variable in variables() if id(variable) not in before]:
+        variable.is_initialized = variable.has_changed()
+    _state.anchors = anchors
+    for variable in received:
+        if not variable.is_initialized:
+            variable.fingerprint = _inspect(variable.value)[0]  # Anchors change fingerprints.
+    # A lambda of a module that the initializer has imported must see the same globals as the module's other functions.
+    for name, module in list(sys.modules.items()):
+        if shared.is_users(name):
+            _state.modules[name] = vars(module)

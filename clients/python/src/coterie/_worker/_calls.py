@@ -1,0 +1,241 @@
+"""Runs calls in a worker's child process, and turns whatever they do into outcomes."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import functools
+import importlib
+import multiprocessing
+import os
+import pickle
+import sys
+import time
+import traceback
+from collections.abc import Callable, Iterator, Sequence
+from importlib.machinery import PathFinder
+from types import FunctionType
+from typing import Any
+
+from .. import _arrays
+from .._attributes import note_failed_import
+from .._pickling import PLAIN_START, SHARE_NOTHING, DurablePickler, ResultPickler, dumps, load_parts
+from .._protocol import INITIALIZER, POD_FILES, SETTINGS, Batch, Deferred, Kind, News, Outcome, Raised, Received, Setting, Start, encode
+from .._state import _definitions, _inherited, _spawn
+from . import _main_module
+from ._arrivals import Arrivals
+from ._imports import Imports, Originals
+from ._looks import Looks
+from ._value_cache import ValueCache, ValueMissing
+
+#: The modules that the node's interpreter has imported by itself. Their versions need no warning.
+_AT_START = set(sys.modules)
+#: Tells the worker's parent process that another call begins, so that `call_timeout` starts again. The worker sets it.
+restart_timeout: Callable[[], None] | None = None
+
+
+def _rebuild(kind: type[BaseException], args: tuple[object, ...], attributes: dict[str, object]) -> BaseException:
+    error = kind.__new__(kind)
+    BaseException.__setattr__(error, "args", args)
+    vars(error).update(attributes)
+    return error
+
+
+def _pickle_exception(error: BaseException) -> bytes | None:
+    # The second form is for a constructor that does not take the exception's own `args`, which is all that pickle would give it.
+    for form in (error, Deferred(_rebuild, type(error), error.args, vars(error))):
+        try:
+            data = dumps(form)
+            if str(pickle.loads(data)) == str(error) or form is not error:
+                return data
+        except Exception:
+            continue
+    return None
+
+
+def _describe(error: BaseException) -> bytes:
+    _arrays.add_remedy(error)
+    frames = error.__traceback__
+    modules = {frame.f_globals.get("__name__") for frame, _ in traceback.walk_tb(frames)}
+    if isinstance(error, FileNotFoundError) and "multiprocessing.shared_memory" in modules:
+        error.strerror = f"workers cannot open the client's SharedMemory ({SHARE_NOTHING}, and pass the data as an argument)"
+        error.args = error.errno, error.strerror
+    while frames and frames.tb_frame.f_code.co_filename == __file__:
+        frames = frames.tb_next
+    text = "".join(traceback.format_exception(type(error), error, frames))
+    if isinstance(error, OSError) and error.errno == errno.EXDEV and os.path.ismount(POD_FILES):
+        text += "(the shipped files are in an overlay, where folders and files in /tmp cannot be renamed: pass copy_files=True)"
+    if isinstance(error, OSError) and "multiprocessing.managers" in modules:
+        text += f"(workers cannot reach a multiprocessing.Manager of the client: {SHARE_NOTHING})"
+    return encode(
+        Raised(
+            summary="".join(traceback.format_exception_only(type(error), error)).strip(),
+            traceback=f"on {os.environ.get('COTERIE_NODE', 'a node')}:\n{text.rstrip()}",
+            exception=_pickle_exception(error),
+            missing_module=error.name if isinstance(error, ModuleNotFoundError) else None,
+        )
+    )
+
+
+def _is_global(function: object) -> bool:
+    return type(function) is FunctionType and function.__globals__.get(function.__qualname__) is function
+
+
+def _run(parts: list[Any]) -> object:
+    """Runs a call. `parts` are its callable and its arguments with their keywords."""
+    callable_, (args, kwargs) = parts
+    _definitions.shared.before_run()
+    try:
+        return callable_(*args, **kwargs)
+    finally:
+        _definitions.shared.after_run()
+
+
+def run_chunk(mapper: Callable[[Any], list[Any]], task: tuple[Callable[..., object], Sequence[object]]) -> list[Any]:
+    """Like `mapper(task)` for the `mapstar` or `starmapstar` of a `Pool`, with a timeout for each item."""
+
+    def items() -> Iterator[object]:
+        for item in task[1]:
+            if restart_timeout:
+                restart_timeout()
+            yield item
+
+    return mapper((task[0], items()))
+
+
+def _apply(setting: Setting) -> None:
+    try:
+        module = importlib.import_module(setting.module)
+    except Exception as error:
+        note_failed_import(error)
+        return  # A call that needs the module fails in the same way.
+    name = ".".join((setting.module, *setting.path))
+    try:
+        value, holder = pickle.loads(setting.value), functools.reduce(getattr, setting.path[:-1], module)
+        own: Any = getattr(holder, setting.path[-1], None)
+        if setting.is_in_place and type(value) in (dict, list, set) and isinstance(own, type(value)):
+            own.clear()
+            own.extend(value) if isinstance(own, list) else own.update(value)
+        else:
+            setattr(holder, setting.path[-1], value)
+        _definitions.settings[name] = holder, setting.path[-1]
+    except Exception as error:
+        _definitions.notes.append(f"workers cannot take over {name} ({error!r}): set it in an initializer=")
+
+
+def _initialize(path: str) -> None:
+    with open(path, "rb") as file:
+        definitions, call = pickle.load(file)
+    with _definitions.initializing(definitions):
+        _run(load_parts(call, 2))
+
+
+class CallRunner:
+    def __init__(self, imports: Imports, start: Start) -> None:
+        """Runs the initializer. If that fails, every call fails with its exception."""
+        self._imports, self._pickler = imports, DurablePickler if start.is_durable else ResultPickler
+        self._values = ValueCache()
+        #: The definitions of the last call: as they arrived, and with their large values filled in.
+        self._definitions: tuple[Received, bytes] = b"", b""
+        #: The pickles of the batch's previous callable, and that callable, if it is a global function.
+        self._last_global: tuple[tuple[Received, Received], object] | None = None
+        self._module_count = 0
+        self._loop: int | None = None
+        self._reported: set[str] = set()
+        self._failure: bytes | None = None
+        self._numpy_errors = dict(start.numpy_errors)
+        self._calls_left = start.calls_per_process or sys.maxsize
+        _definitions.shared.start()
+        _main_module.replace()
+        # Programs tell workers from the main process, and from each other, by this name and number.
+        multiprocessing.current_process().name = f"Worker-{os.getpid()}"
+        vars(multiprocessing.current_process())["_identity"] = (os.getpid(),)
+        self._looks = Looks(start)
+        if start.project:
+            self._looks.install()
+        root = os.getcwd()
+        settings, initializer = os.path.abspath(SETTINGS), os.path.abspath(INITIALIZER)
+        self._arrivals = Arrivals(start.changes, os.path.exists(initializer))
+        try:
+            if start.here:
+                sys.meta_path.insert(sys.meta_path.index(PathFinder), Originals(start.originals))
+                os.chdir(start.here)
+                os.environ["PWD"] = start.here
+            if os.path.exists(settings):
+                with open(settings, "rb") as file:
+                    for setting in pickle.load(file):
+                        _apply(setting)
+            _inherited.filter_warnings(start.warning_filters)
+            if start.script is not None:
+                _spawn.import_script(start.script, root)
+            if os.path.exists(initializer):
+                _initialize(initializer)
+        except BaseException as error:
+            self._failure = _describe(error)
+
+    def _load(self, definitions: Received, function: Received, arguments: Received) -> list[Any]:
+        """The callable and its arguments. A global function is not copied, so it is looked up again only if a call has rebound it."""
+        if (last := self._last_global) and last[0] == (definitions, function) and _is_global(last[1]):
+            if type(arguments) is bytes and arguments.startswith(PLAIN_START):
+                return [last[1], pickle.loads(arguments)]
+        self._last_global = None
+        if definitions and definitions is not self._definitions[0]:
+            is_same = definitions == self._definitions[0]
+            self._definitions = definitions, self._definitions[1] if is_same else self._values.join(definitions)
+        _definitions.install(self._definitions[1] if definitions else b"")
+        parts = load_parts(self._values.join(function, arguments), 2)
+        self._last_global = ((definitions, function), parts[0]) if _is_global(parts[0]) else None
+        return parts
+
+    def _call(self, definitions: Received, function: Received, arguments: Received, modules: Sequence[str]) -> bytes:
+        parts = self._load(definitions, function, arguments)
+        _inherited.set_numpy_errors(self._numpy_errors, modules)
+        # `Executor.start` sends `int`. It must not use up the check, because only later calls may bring changed objects along.
+        with contextlib.nullcontext() if parts[0] is int else self._arrivals:
+            value = _run(parts)
+        del parts
+        try:
+            return dumps(value, self._pickler)
+        except Exception as error:
+            raise pickle.PicklingError(f"cannot pickle the result, of type {type(value).__qualname__}: {error}") from None
+
+    def run(self, batch: Batch) -> Iterator[bytes]:
+        """Runs the batch's first call, and further ones while time and room last. Yields each encoded outcome."""
+        began = last = time.monotonic()
+        room = batch.room
+        self._values.receive(batch)
+        if batch.loop != self._loop and self._loop is not None:
+            _definitions.forget()
+        self._loop, self._last_global = batch.loop, None
+        for call in batch.calls:
+            try:
+                kind, payload = (Kind.RAISED, self._failure) if self._failure else (Kind.VALUE, self._call(*call, batch.modules))
+            except ValueMissing as error:
+                yield Outcome(Kind.NEEDS_VALUES, 0, str(error).encode()).encode()
+                return
+            except BaseException as error:
+                kind, payload = Kind.RAISED, _describe(error)
+            if len(payload) > room:
+                kind, payload = Kind.TOO_LARGE, b""
+            now = time.monotonic()
+            outcome = Outcome(kind, now - last, payload).encode()
+            yield outcome
+            room, last = room - len(outcome), now
+            self._calls_left -= 1
+            # The next result should still fit, so the batch ends long before the reply is full.
+            if now - began > batch.budget or room < batch.room * 7 // 8 or not self._calls_left:
+                return
+
+    def news(self) -> News:
+        looks, removed = self._looks.take()
+        news = News(notes=_definitions.notes.copy(), is_spent=not self._calls_left, looks=looks, removed=removed)
+        news = news._replace(lost=self._arrivals.take_lost())
+        _definitions.notes.clear()
+        if len(sys.modules) == self._module_count:
+            return news
+        self._module_count = len(sys.modules)
+        names = {name for name in list(sys.modules) if "." not in name} - self._reported - sys.stdlib_module_names
+        self._reported |= names
+        found = {name: getattr(sys.modules.get(name), "__dict__", {}).get("__version__") for name in names}
+        versions = {name: str(version) for name, version in found.items() if isinstance(version, str)}
+        return news._replace(versions=versions, distributions=self._imports.other_versions(names - _AT_START))

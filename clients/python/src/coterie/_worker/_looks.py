@@ -1,0 +1,177 @@
+"""In a worker: notes what calls look for and remove in the client's project, of which the worker may have only a part.
+
+An audit hook sees opening, listing, removing and renaming. `os.stat` raises no event, so it is wrapped, for `exists` and its relatives.
+The client compares the notes with its own files: see `_unshipped`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import glob
+import itertools
+import os
+import pathlib
+import sys
+import threading
+from collections.abc import Callable
+from typing import Any
+
+from .._attributes import dispensable
+from .._protocol import CACHE, DIRECTORY, LIBRARY, SITE, VALUES, Look, Start
+
+#: The most paths that are noted for one batch, and the most matches of all its patterns.
+_MOST_PATHS = 1000
+_MOST_MATCHES = 10_000
+#: Listings by these modules are ignored: they search for modules, or match a pattern that has an audit event of its own.
+_SEARCHERS = {"_frozen_importlib_external", "importlib", "importlib_metadata", "pkgutil", "pkg_resources", "glob", "pathlib"}
+#: The `dir_fd` of an event whose path is an ordinary one.
+_NO_DESCRIPTOR = (-1, None)
+
+
+class _Stat:
+    """Replaces `os.stat`. It is an object because a function, unlike the original, would become a method when stored in a class."""
+
+    def __init__(self, on_missing: Callable[[Any], None]) -> None:
+        self._stat, self._on_missing = os.stat, on_missing
+        functools.update_wrapper(self, os.stat)
+
+    def __call__(self, path: Any, **options: Any) -> os.stat_result:
+        try:
+            return self._stat(path, **options)
+        except FileNotFoundError:
+            if options.get("dir_fd") is None:
+                self._on_missing(path)
+            raise
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return getattr, (os, "stat")
+
+
+class Looks:
+    def __init__(self, start: Start) -> None:
+        self._start, self._root = start, os.getcwd()
+        self._folders = [folder for folder in start.folders if folder != os.sep]
+        self._missing: set[str] = set()
+        self._removed: set[str] = set()
+        self._matches: dict[tuple[str, str], list[str]] = {}
+        self._room = _MOST_MATCHES
+        self._thread = threading.local()
+
+    def install(self) -> None:
+        handlers: dict[str, Callable[..., None]] = {
+            "open": self._on_open,
+            "os.listdir": self._on_list,
+            "os.scandir": self._on_list,
+            "glob.glob/2": self._on_glob,
+            "pathlib.Path.glob": self._on_pattern,
+            "pathlib.Path.rglob": lambda folder, pattern: self._on_pattern(folder, f"**/{pattern}"),
+            "os.remove": self._on_remove,
+            "os.rmdir": self._on_remove,
+            "shutil.rmtree": self._on_remove,
+            "os.rename": lambda source, _, descriptor, __: self._on_remove(source, descriptor),
+        }
+
+        def hook(event: str, args: tuple[object, ...]) -> None:
+            if event in handlers:
+                self._handle(handlers[event], *args)
+
+        stat = _Stat(functools.partial(self._handle, self._on_missing))
+        for supported in (os.supports_dir_fd, os.supports_fd, os.supports_follow_symlinks):
+            supported.add(stat)
+        vars(os)["stat"] = stat
+        if accessor := getattr(pathlib, "_NormalAccessor", None):  # In Python 3.10, it has its own reference.
+            accessor.stat = stat
+        sys.addaudithook(hook)
+
+    def take(self) -> tuple[list[Look], list[str]]:
+        """What calls have looked for and removed since the last `take`. A file that a call has created afterwards is not missing."""
+        missing, self._missing = self._missing - dispensable, set()
+        dispensable.clear()
+        removed, self._removed = self._removed, set()
+        matches, self._matches = self._matches, {}
+        self._room = _MOST_MATCHES
+        looks = [Look(theirs) for path in sorted(missing - removed) if not self._exists(path) for theirs in self._in_client(path)]
+        looks += [Look(theirs, pattern, found) for (path, pattern), found in matches.copy().items() for theirs in self._in_client(path)]
+        gone = [path for path in sorted(removed) if not self._exists(path)]
+        return looks, [theirs for path in gone for theirs in self._in_client(path, *self._start.out[:1])]
+
+    def _handle(self, handler: Callable[..., None], *args: object) -> None:
+        """Runs a handler, ignoring the events that it causes, and its errors: the audited function deals with odd arguments itself."""
+        if not getattr(self._thread, "is_busy", False):
+            self._thread.is_busy = True
+            try:
+                with contextlib.suppress(Exception):
+                    handler(*args)
+            finally:
+                self._thread.is_busy = False
+
+    def _exists(self, path: str) -> bool:
+        return os.path.lexists(os.path.join(self._root, path))
+
+    def _normalized(self, path: str) -> str:
+        """The absolute path. One that leads out of the working directory by `..` stays relative to that, as it is in the client."""
+        if not os.path.isabs(path) and f"{(current := os.getcwd())}/".startswith(f"{self._root}/"):
+            place = os.path.normpath(os.path.join(os.path.relpath(current, self._root), path))
+            if f"{place}/".startswith("../"):
+                return place
+        return os.path.abspath(path)
+
+    def _in_client(self, path: str, *outputs: str) -> list[str]:
+        """The client's paths that a `_normalized` one may stand for. Hidden files, for which many libraries probe, have none."""
+
+        def is_in(folder: str) -> bool:
+            return path == folder or path.startswith(folder + os.sep)
+
+        if is_in(f"{self._root}/{DIRECTORY}"):
+            is_ours = any(is_in(f"{self._root}/{folder}") for folder in (SITE, VALUES, CACHE))
+            start, bases = f"{self._root}/{LIBRARY}", [] if is_ours else self._start.libraries
+        elif is_in(self._root) or not os.path.isabs(path):
+            start, bases = self._root, [*filter(None, [self._start.project]), *outputs]
+        elif folder := next(filter(is_in, self._folders), None):
+            start, bases = folder, [folder]
+        else:
+            return []
+        place = os.path.relpath(path, start) if os.path.isabs(path) else path
+        is_hidden = any(part.startswith((".", "__pycache__")) and part not in (".", "..") for part in place.split(os.sep))
+        return [] if is_hidden else [os.path.normpath(os.path.join(base, place)) for base in bases]
+
+    def _note(self, paths: set[str], path: Any) -> None:
+        if len(paths) < _MOST_PATHS and self._in_client(path := self._normalized(os.fsdecode(path))):
+            paths.add(path)
+
+    def _on_missing(self, path: Any) -> None:
+        self._note(self._missing, path)
+
+    def _on_remove(self, path: Any, descriptor: int | None = None) -> None:
+        if descriptor in _NO_DESCRIPTOR:
+            self._note(self._removed, path)
+
+    def _on_open(self, path: Any, mode: str | None, flags: int) -> None:
+        # `os.open` has no mode, and its event does not tell whether the path is relative to a descriptor.
+        if mode and not flags & os.O_CREAT and not os.path.lexists(path):
+            self._on_missing(path)
+
+    def _on_list(self, path: Any) -> None:
+        frame = sys._getframe(1)
+        while frame.f_back and frame.f_globals is globals():
+            frame = frame.f_back
+        if frame.f_globals.get("__name__", "").partition(".")[0] not in _SEARCHERS or frame.f_code.co_name == "iterdir":
+            self._on_pattern("." if path is None else path, "*")
+
+    def _on_glob(self, pattern: Any, is_recursive: bool, folder: Any, descriptor: int | None) -> None:
+        if descriptor is None:
+            self._on_pattern(folder or ".", os.fsdecode(pattern) if is_recursive else os.fsdecode(pattern).replace("**", "*"))
+
+    def _on_pattern(self, folder: Any, pattern: Any) -> None:
+        parts = pathlib.PurePath(pattern).parts
+        fixed = list(itertools.takewhile(lambda part: not glob.has_magic(part), parts))
+        given, rest = os.path.join(os.fsdecode(folder), *fixed), "/".join(parts[len(fixed) :])
+        if not rest:
+            return None if os.path.lexists(given) else self._on_missing(given)
+        path = self._normalized(given)
+        if (path, rest) not in self._matches and len(self._matches) < _MOST_PATHS and self._room > 0 and self._in_client(path):
+            found = list(itertools.islice(glob.iglob(rest, root_dir=given, recursive=True), self._room))
+            self._room -= len(found)
+            if self._room > 0:
+                self._matches[path, rest] = found

@@ -1,0 +1,339 @@
+"""The leaf command of an executor: reads batches as frames from standard input, and writes a reply to each.
+
+Calls run in a child process, which appends each outcome to a file. If the child dies, the outcomes so far are kept, only the call
+that was running fails, the programs that it has started are killed, and the next batch gets a new child.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import faulthandler
+import itertools
+import os
+import pickle
+import secrets
+import select
+import signal
+import sys
+import tempfile
+import time
+import traceback
+from typing import BinaryIO, NoReturn
+
+from .._files._written import Strays, TemporaryFiles, Watch
+from .._protocol import (
+    FRAME,
+    PRINTED_BYTES,
+    RECORD_BYTES,
+    SLOW_SECONDS,
+    START,
+    UNFIT,
+    UNFIT_EXIT,
+    Batch,
+    Kind,
+    Needs,
+    News,
+    Outcome,
+    Platform,
+    Raised,
+    Reply,
+    Start,
+    decode_outcomes,
+    encode,
+    encode_stored,
+)
+from .._replies._logs import Forwarder
+from .._replies._printing import Relay
+from .._state import _variables
+from . import _calls, _pids, _unfinished
+from ._imports import Imports
+from ._open_files import OpenFiles
+
+_POLL_SECONDS = 0.05
+#: The cluster does not retry a shard that ends with this code.
+_FAILED_EXIT = 65
+
+
+def _read_frame(stream: BinaryIO) -> bytes | None:
+    header = stream.read(FRAME.size)
+    return stream.read(FRAME.unpack(header)[0]) if len(header) == FRAME.size else None
+
+
+def _write_frame(stream: BinaryIO, data: bytes) -> None:
+    stream.write(FRAME.pack(len(data)))
+    stream.write(data)
+    stream.flush()
+
+
+class _Spool:
+    """A file that the child appends to and the parent empties."""
+
+    def __init__(self) -> None:
+        descriptor, path = tempfile.mkstemp()
+        self.file = open(path, "a+b")
+        os.close(descriptor)
+        os.unlink(path)
+
+    def stamp(self) -> tuple[int, int]:
+        """The size and the time, of which one changes with each write and `touch`."""
+        status = os.fstat(self.file.fileno())
+        return status.st_size, status.st_mtime_ns
+
+    def touch(self) -> None:
+        os.utime(self.file.fileno(), ns=(0, time.time_ns()))
+
+    def take(self) -> bytes:
+        return self.take_end(sys.maxsize)[0]
+
+    def take_end(self, limit: int) -> tuple[bytes, int]:
+        """The last `limit` bytes, and the size of all."""
+        size, _ = self.stamp()
+        if not size:
+            return b"", 0
+        omitted = self.file.seek(max(0, size - limit))
+        data = self.file.read(size - omitted)
+        self.file.truncate(0)
+        return data, size
+
+
+class _Group:
+    """A process group for the child and the programs that its calls start.
+
+    A signal to the worker's own group does not reach it, so its leader does nothing but kill it when the worker has ended.
+    """
+
+    def __init__(self) -> None:
+        watched, self.lifeline = os.pipe()
+        self.id = os.fork()
+        if self.id == 0:
+            try:
+                os.setpgid(0, 0)
+                os.dup2(watched, 0)
+                os.closerange(1, self.lifeline + 1)
+                os.read(0, 1)
+                os.killpg(0, signal.SIGKILL)
+            finally:
+                os._exit(1)
+        os.close(watched)
+        os.setpgid(self.id, self.id)
+
+    def kill(self) -> None:
+        os.killpg(self.id, signal.SIGKILL)
+        os.close(self.lifeline)
+        os.waitpid(self.id, 0)
+
+
+def _kill_tree(root: int) -> None:
+    """Kills a process and its descendants, including those that have left the process group."""
+    children: dict[int, list[int]] = {}
+    for name in filter(str.isdigit, os.listdir("/proc") if os.path.isdir("/proc") else ()):
+        with contextlib.suppress(OSError, IndexError), open(f"/proc/{name}/stat", "rb") as file:
+            children.setdefault(int(file.read().rpartition(b")")[2].split()[1]), []).append(int(name))
+    found = [root]
+    # A /proc of another namespace has other numbers.
+    for pid in found if root in children.get(os.getpid(), ()) else ():
+        found += children.pop(pid, [])
+    for pid in found:
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            os.kill(pid, signal.SIGKILL)
+
+
+class _Child:
+    def __init__(self, worker: _Worker, ticket: int | None) -> None:
+        self._group = _Group()
+        self._worker, self._outcomes = worker, worker.outcomes
+        worker.missing.take()
+        self._status: int | None = None
+        self._has_timed_out = False
+        (their_input, our_output), (our_input, their_output) = os.pipe(), os.pipe()
+        self._pid = _pids.fork(ticket)
+        if self._pid == 0:
+            os.setpgid(0, self._group.id)
+            os.close(self._group.lifeline)
+            os.close(our_input)
+            os.close(our_output)
+            os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+            os.dup2(worker.stdout.file.fileno(), 1)
+            os.dup2(worker.stderr.file.fileno(), 2)
+            self._serve(open(their_input, "rb"), open(their_output, "wb"))
+        os.close(their_input)
+        os.close(their_output)
+        self._requests, self._answers = open(our_output, "wb"), open(our_input, "rb")
+        # The initializer does not count towards the timeout of the first call.
+        self._await_answer(None)
+
+    def _serve(self, requests: BinaryIO, answers: BinaryIO) -> NoReturn:
+        try:
+            faulthandler.enable()
+            runner = self._worker.prepare_child()
+            _write_frame(answers, b"")
+            while request := _read_frame(requests):
+                for outcome in runner.run(pickle.loads(request)):
+                    while outcome:
+                        outcome = outcome[os.write(self._outcomes.file.fileno(), outcome) :]
+                news = runner.news()
+                if self._worker.open_files:
+                    news = news._replace(notes=[*news.notes, *self._worker.open_files.flush(), *_unfinished.notes()])
+                _write_frame(answers, encode(news))
+                if news.is_spent:
+                    break
+        except BaseException:
+            traceback.print_exc()
+            os._exit(1)
+        os._exit(0)
+
+    def has_ended(self, wait: bool = False) -> bool:
+        if self._status is None:
+            pid, status = os.waitpid(self._pid, 0 if wait else os.WNOHANG)
+            if pid:
+                self._status = os.waitstatus_to_exitcode(status)
+                self._group.kill()
+        return self._status is not None
+
+    def _await_answer(self, call_timeout: float | None) -> bytes | None:
+        """Waits for the child's answer, and kills it if a call exceeds the timeout. Returns None if the child has ended."""
+        began, seen = time.monotonic(), None
+        # The end of the pipe is not enough to notice a crash: a process that a call has forked keeps it open.
+        while not self.has_ended():
+            self._worker.relay.poll()
+            if select.select([self._answers], [], [], _POLL_SECONDS)[0]:
+                if (answer := _read_frame(self._answers)) is not None:
+                    return answer
+                self.has_ended(wait=True)
+            elif (stamp := self._outcomes.stamp()) != seen:
+                began, seen = time.monotonic(), stamp
+            elif call_timeout is not None and time.monotonic() - began > call_timeout:
+                self._has_timed_out = True
+                _kill_tree(self._pid)
+                self.has_ended(wait=True)
+        # A child that has made its last call answers and exits, and may do both before the first look.
+        if self._status == 0 and select.select([self._answers], [], [], 0)[0]:
+            return _read_frame(self._answers)
+        return None
+
+    def run(self, request: bytes, batch: Batch) -> tuple[bytes, News]:
+        """Runs a batch in the child. Returns the encoded outcomes, and the child's news."""
+        began = time.monotonic()
+        with contextlib.suppress(BrokenPipeError):
+            _write_frame(self._requests, request)
+        if answer := self._await_answer(batch.call_timeout):
+            news: News = pickle.loads(answer)
+            if news.is_spent:
+                self.has_ended(wait=True)
+            return self._outcomes.take(), news
+        outcomes = decode_outcomes(self._outcomes.take())
+        missing = self._worker.missing.take().decode().split()
+        if len(outcomes) < len(batch.calls) and missing:
+            outcomes.append(_needs(missing, has_interrupted=True))
+        elif len(outcomes) < len(batch.calls):
+            kind = Kind.TIMED_OUT if self._has_timed_out else Kind.CRASHED
+            outcomes.append(Outcome(kind, time.monotonic() - began, self._ending().encode()))
+        return b"".join(outcome.encode() for outcome in outcomes), News()
+
+    def _ending(self) -> str:
+        assert self._status is not None
+        place = f"the call's process on {os.environ.get('COTERIE_NODE', 'a node')}"
+        if self._status >= 0:
+            return f"{place} exited with code {self._status}"
+        cause = "; it may have run out of memory" if self._status == -signal.SIGKILL else ""
+        return f"{place} was killed by signal {-self._status} ({signal.strsignal(-self._status)}){cause}"
+
+
+def _needs(modules: list[str], has_interrupted: bool) -> Outcome:
+    return Outcome(Kind.NEEDS_PACKAGES, 0, encode(Needs(modules, Platform.here(), has_interrupted)))
+
+
+class _Worker:
+    def __init__(self, start: Start) -> None:
+        self._start, self._imports = start, Imports(start.manifest)
+        if blocker := self._imports.blocker():
+            print(UNFIT + blocker, file=sys.stderr)
+            sys.exit(UNFIT_EXIT)
+        self._name = f"{os.environ.get('COTERIE_NODE', 'node')}-{secrets.token_hex(3)}"
+        self.outcomes, self.stdout, self.stderr, self._records, self.missing = (_Spool() for _ in range(5))
+        self._watch = Watch(start.out) if start.returns_files else None
+        self.open_files = OpenFiles(self._watch.name_of) if self._watch else None
+        self._strays = Strays(start.folders, start.out)
+        self._temporary = TemporaryFiles([*start.folders, *start.out], may_be_shared=start.here is not None)
+        self._child: _Child | None = None
+        self._batches = (f"{self._name}/{number}" for number in itertools.count())
+        self.relay = Relay([], None)
+        #: The last `Batch.forecast` in which this worker has met a slow call.
+        self._refuted = -1
+
+    def prepare_child(self) -> _calls.CallRunner:
+        child = os.getpid()
+
+        def interrupt(module: str) -> None:
+            """Kills the child for a missing package. The code could catch an exception, and go on without what it has in the client."""
+            os.write(self.missing.file.fileno(), f"{module}\n".encode())
+            os.kill(child, signal.SIGKILL)
+            os._exit(1)  # Reached only in a process that a call has forked.
+
+        _variables.adopt(self._start.variables)
+        time.tzset()
+        Forwarder(self._records.file.fileno()).install(self._start.log_levels, self._start.loggers)
+        if self._start.manifest.offered and not self._start.is_durable:
+            self._imports.watch(interrupt)
+        _calls.restart_timeout = self.outcomes.touch
+        return _calls.CallRunner(self._imports, self._start)
+
+    def answer(self, request: bytes) -> Reply:
+        batch: Batch = pickle.loads(request)
+        name, spools = next(self._batches), (self.stdout, self.stderr, self._records)
+        self.relay = Relay([spool.file.fileno() for spool in spools], None if self._start.is_durable else name)
+        if missing := self._imports.missing(batch.modules):
+            outcomes, news = _needs(missing, has_interrupted=False).encode(), News()
+        elif not batch.calls or batch.forecast is not None and batch.forecast <= self._refuted:
+            outcomes, news = b"", News()
+        else:
+            earlier = self._child
+            began = time.monotonic()
+            if self._child is None or self._child.has_ended():
+                self._child = _Child(self, batch.ticket)
+            outcomes, news = self._child.run(request, batch)
+            news = news._replace(has_used_ticket=self._child is not earlier)
+            timed = decode_outcomes(outcomes) if time.monotonic() - began >= SLOW_SECONDS else ()
+            if batch.forecast is not None and any(outcome.seconds >= SLOW_SECONDS for outcome in timed):
+                self._refuted = batch.forecast
+        files = self._watch.take(batch.room - len(outcomes)) if self._watch else []
+        if files is None:
+            count = len(decode_outcomes(outcomes))
+            outcomes = Outcome(Kind.TOO_LARGE if len(batch.calls) == 1 else Kind.TOO_MANY_FILES, 0, b"").encode() * count
+        if strays := self._strays.notes():
+            news = news._replace(notes=[*news.notes, *strays])
+        if self._start.is_durable and (outcome := decode_outcomes(outcomes)[0]).kind != Kind.VALUE:
+            self.relay.flush(RECORD_BYTES)
+            sys.stderr.buffer.write(f"{self._failure(outcome, batch)}\n".encode(errors="replace"))
+            sys.exit(_FAILED_EXIT)
+        news = news._replace(temporary_files=self._temporary.first())
+        (stdout, stderr, records), sizes = zip(*map(_Spool.take_end, spools, (PRINTED_BYTES, PRINTED_BYTES, sys.maxsize)), strict=True)
+        return Reply(outcomes, stdout, stderr, records, news, files or [], self._name, name, sizes)
+
+    def _failure(self, outcome: Outcome, batch: Batch) -> str:
+        if outcome.kind == Kind.RAISED:
+            raised: Raised = pickle.loads(outcome.payload)
+            module = (raised.missing_module or "").partition(".")[0]
+            return f"{raised.traceback} ({self._imports.remedy(module)})" if module else raised.traceback
+        if outcome.kind == Kind.TIMED_OUT:
+            return f"the call ran for more than call_timeout={batch.call_timeout} s, and was killed"
+        if outcome.kind == Kind.TOO_LARGE:
+            return f"the call's result and files exceed {batch.room >> 20} MiB: return less, or use an Executor"
+        if outcome.kind == Kind.NEEDS_VALUES:
+            return "a call has removed files of the job from the folder .coterie"
+        return outcome.payload.decode()
+
+
+def main() -> None:
+    start = Start()
+    with contextlib.suppress(FileNotFoundError), open(START, "rb") as file:
+        start = pickle.load(file)
+    worker = _Worker(start)
+    # Not sys.stdin and sys.stdout, whose buffers the child inherits.
+    requests, replies = open(0, "rb", closefd=False), open(1, "wb", closefd=False)
+    while request := _read_frame(requests):
+        _write_frame(replies, (encode_stored if start.is_durable else encode)(worker.answer(request)))
+
+
+if __name__ == "__main__":
+    main()
