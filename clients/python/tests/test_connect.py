@@ -59,7 +59,7 @@ def test_the_urls_of_a_remote_login(state: Path) -> None:
 @pytest.mark.parametrize(
     ("target", "variables", "message"),
     [
-        (None, {}, "run coterie up or coterie login"),
+        (None, {}, "no cluster runs here .your other clusters: damaged; run: coterie use damaged"),
         ("damaged", {}, "damaged.json is damaged"),
         (None, {"COTERIE_CLUSTER": "shop"}, "no cluster shop runs here"),
         (None, {"COTERIE_ADDRESS": "10.0.0.1:7630"}, "set COTERIE_URL"),

@@ -82,7 +82,7 @@ def test_calls_survive_the_loss_of_the_roots_node_and_of_the_clients() -> None:
             root = job.status()["podNodes"][f"gather-{job.id}-root"]
             (port,) = (member["httpPort"] for member in local.json("members")["members"] if member["name"] == root)
             # The client's next channel is on the root's node.
-            cluster._transport.url = f"{cluster.url.rpartition(':')[0]}:{port}"
+            cluster._transport._shared.url = f"{cluster.url.rpartition(':')[0]}:{port}"
             lane, old = pool._dispatcher._lanes[0], pool._dispatcher._lanes[0].channel
             lane._lose_channel(old)
             until(lambda: lane.channel)

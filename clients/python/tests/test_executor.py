@@ -17,6 +17,7 @@ import pytest
 from clusters import TIMEOUT, LocalCluster, until
 
 import coterie
+from coterie._jobs._feeding import FedJob
 from coterie._pools import _lane
 from coterie._protocol import STREAM_BYTES
 
@@ -204,7 +205,7 @@ def test_results_of_another_credential_are_not_unpickled(cluster: coterie.Cluste
     theirs.wait(TIMEOUT)
     with local.connect(token=local.token("admin")) as ours, pytest.MonkeyPatch.context() as patch:
         read = _lane.Lane._read_results
-        patch.setattr(_lane.Lane, "_read_results", lambda lane, _: read(lane, ours.job(theirs.id)))
+        patch.setattr(_lane.Lane, "_read_results", lambda lane, _: read(lane, FedJob(ours._transport, {"id": theirs.id})))
         with coterie.Executor(1, cluster=ours) as pool, pytest.raises(coterie.CoterieError) as caught:
             pool.submit(int).result(TIMEOUT)
     assert caught.value.code == "notAllowed"

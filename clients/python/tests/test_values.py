@@ -44,8 +44,10 @@ def test_150_calls_with_one_value_of_10_mb(local: LocalCluster, tmp_path: Path) 
         import os, re, sys
         sys.path.append("site-packages")
         import coterie, bits
+        import warnings
         from coterie._connection._transport import Transport
 
+        warnings.filterwarnings("ignore", ".* is copied for each call")
         sent, call = [], Transport.call
 
         def count(self, method, path, body=b"", **options):

@@ -17,7 +17,8 @@ from ._files._archive import StrPath, Tree, project_tree
 from ._files._doubts import strictly
 from ._files._shard_files import pack_rows, pack_shards
 from ._jobs import _chain
-from ._jobs._job import Job, job_fields, job_path, opening
+from ._jobs._feeding import opening
+from ._jobs._job import Job, job_fields, job_path
 from ._jobs._keywords import DEFAULT_WITH_INPUT, DEFAULT_WITHOUT_INPUT, INPUT_PARAMETERS, SHARDERS, Submitter
 from ._jobs._pieces import send
 from ._locks import Lock
@@ -26,11 +27,12 @@ from ._queues import Queue
 
 
 def connect(
-    cluster: str | Sequence[str] | None = None, *, token: str | None = None, ca: StrPath | None = None, timeout: float = 30
+    cluster: str | Sequence[str] | None = None, *, token: str | None = None, ca: StrPath | None = None, timeout: float | None = None
 ) -> Cluster:
     """Connects to the cluster of `coterie up` or `coterie login`, to the one with this name, or to these URLs.
 
     `ca` is the file with the cluster's certificate authority. A request fails if no node has served it for `timeout` seconds.
+    By default that is 30 s, but work that is under way waits for up to an hour if the network is lost.
     """
     transport = Transport(_discovery.find(cluster, token, ca), timeout)
     try:
@@ -141,21 +143,22 @@ class Cluster(Submitter, Maps):
             opening(self._transport, fields, tree) as job,
             self._with_row_files(job, given, tree) if options["file_columns"] else contextlib.nullcontext(given) as upload,
         ):
-            answer = send(self._transport, job_path(job.id), "input", upload, query)
-            notes = job._warnings + answer["warnings"]
+            answer = send(job._transport, job_path(job.id), "input", upload, query)
+            notes = job.warnings + answer["warnings"]
             if answer.get("compression") and not has_sharder and options["decompress"] is None:
                 remedy = "pass decompress=True, or decompress=False if that is intended"
                 notes.append(f"the input is compressed with {answer['compression']}, and the command gets it so ({remedy})")
             # A warning that is turned into an error discards the job.
             for warning in notes:
                 warnings.warn(f"job {job.id}: {warning}", JobWarning, stacklevel=3)
-        job._acknowledges = options["name"] is None and options["keep"] is None
-        return job
+        submitted = Job(self._transport, job.id)
+        submitted._acknowledges = options["name"] is None and options["keep"] is None
+        return submitted
 
     @contextlib.contextmanager
     def _with_row_files(self, job: Job, sheet: Upload, shipped: Tree) -> Iterator[Upload]:
         """Packs a sample sheet with the files that it names. The cluster parses the sheet, so that all clients read it alike."""
-        files = self._transport.call("POST", f"{job_path(job.id)}/row-files", sheet)["files"]
+        files = job._transport.call("POST", f"{job_path(job.id)}/row-files", sheet)["files"]
         with pack_rows(b"".join(sheet.chunks()), files, shipped) as archive:
             yield Upload(archive, is_archive=True)
 

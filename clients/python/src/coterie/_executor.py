@@ -23,6 +23,7 @@ from ._pools._batching import TimedFuture
 from ._pools._dispatcher import Dispatcher
 from ._pools._ordered import OrderedResults, progress_bar
 from ._pools._submission import Submission
+from ._replies._notices import Notices
 from ._shipping._environment import Environment
 from ._shipping._options import WorkerOptions
 from ._shipping._packing import PackedFunction, Sharing
@@ -37,19 +38,26 @@ _active: dict[Dispatcher, bool] = {}
 
 
 class _Future(TimedFuture[T]):
-    """Raises in a forked child, where no thread would ever finish it."""
+    """Shows the executor's warnings with its result. Raises in a forked child, where no thread would ever finish it."""
 
     process: int
+    notices: Notices
 
     def result(self, timeout: float | None = None) -> T:
         if self.process != os.getpid() and not self.done():
             check_process(self.process)
-        return super().result(timeout)
+        try:
+            return super().result(timeout)
+        finally:
+            self.notices.show()
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
         if self.process != os.getpid() and not self.done():
             check_process(self.process)
-        return super().exception(timeout)
+        try:
+            return super().exception(timeout)
+        finally:
+            self.notices.show()
 
 
 @atexit.register
@@ -178,7 +186,11 @@ class Executor(concurrent.futures.Executor):
         return self._dispatcher.workers if self._has_fixed_size or self._dispatcher.is_shut_down else self.start()
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        self.terminate_workers() if kind is not None and not issubclass(kind, Exception) else self.shutdown()
+        if kind is not None and not issubclass(kind, Exception):
+            return self.terminate_workers()
+        if kind is not None and issubclass(kind, TimeoutError | concurrent.futures.TimeoutError):
+            self._dispatcher.shut_down(wait=True, waits_offline=False)
+        self.shutdown()
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         """Pickles the call now, so later changes to its arguments do not affect it."""
@@ -220,6 +232,7 @@ class Executor(concurrent.futures.Executor):
             try:
                 while taken < submission.count:
                     ready = receiver.take(taken)[::-1]
+                    self._dispatcher.notices.show()
                     taken += len(ready)
                     # Each result is dropped as it is passed on, because it may be large.
                     while ready:
@@ -266,7 +279,7 @@ class Executor(concurrent.futures.Executor):
 
     def _submit(self, fn: Callable[..., T], args: tuple[object, ...], kwargs: dict[str, Any], sharing: Sharing = None) -> Future[T]:
         future: _Future[T] = _Future()
-        future.process = self._process
+        future.process, future.notices = self._process, self._dispatcher.notices
         submission = Submission(self._dispatcher, fn, self._pickle_function(fn, sharing), future)
         submission.add(args, kwargs)
         submission.flush()

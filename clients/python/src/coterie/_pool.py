@@ -19,6 +19,7 @@ from typing import Any
 from . import _errors
 from ._executor import Executor
 from ._pools._batching import Result
+from ._pools._pool_results import PoolResults
 from ._pools._submission import Submission
 from ._state import _spawn
 from ._worker._calls import run_chunk
@@ -236,7 +237,7 @@ class Pool(multiprocessing.pool.Pool):
         # The standard pool starts its processes here. If pickling fails, the first call tries again and reports the error.
         with contextlib.suppress(Exception):
             self._executor._environment.copy_initializer()
-        self._cache: dict[int, Any] = {}
+        self._cache = PoolResults(self._executor._dispatcher.notices)
         self._taskqueue = _Tasks(self._executor, self._cache)
         weakref.finalize(self, self._taskqueue.close).atexit = False
         self._state = _BASE["RUN"]

@@ -236,6 +236,9 @@ class News(NamedTuple):
     removed: Sequence[str] = ()
     #: The names of the `Start.changes` that have not arrived.
     lost: Sequence[str] = ()
+    #: The part of the outcomes' time before their calls began, and the part of that for unpickling callables and arguments.
+    load_seconds: float = 0
+    copy_seconds: float = 0
 
 
 class Reply(NamedTuple):

@@ -10,9 +10,10 @@ Further keywords of `parallel_config` are options of the loops' `Executor`. With
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from typing import Any
 
@@ -103,7 +104,16 @@ class CoterieBackend(ParallelBackendBase):  # type: ignore[misc]
         return future
 
     def retrieve_result_callback(self, future: Future[Any]) -> object:
-        return future.result()
+        return Future.result(future)  # Leaves the warnings to the loop's own thread.
+
+    @contextlib.contextmanager
+    def retrieval_context(self) -> Iterator[None]:
+        executor = self._pool
+        try:
+            yield
+        finally:
+            if executor:
+                executor._dispatcher.notices.show()
 
     def abort_everything(self, ensure_ready: bool = True) -> None:
         self._has_failed = True

@@ -17,6 +17,20 @@ _DEFAULT_PORT = 7631
 
 
 @dataclass(frozen=True)
+class Hosts:
+    """A cluster of `up --hosts`, for which this user has the owner's login."""
+
+    name: str
+    #: The directory of its ssh relay. A host of the cluster has none, but has the cluster's own `coterie` program.
+    relay: Path | None = None
+    program: Path | None = None
+
+    @property
+    def hint(self) -> str:
+        return f"{'where you started the cluster, ' if self.program else ''}run: coterie up --detach --name {self.name}"
+
+
+@dataclass(frozen=True)
 class Endpoint:
     urls: tuple[str, ...]
     token: str = field(repr=False)
@@ -25,8 +39,9 @@ class Endpoint:
     ca: Path | None = None
     #: Only the cluster's nodes can sign with its own authority, so their names need no check, which would fail behind NAT.
     is_cluster_ca: bool = False
-    #: For a cluster of `up --hosts`, the directory of its ssh relay.
-    relay: Path | None = None
+    hosts: Hosts | None = None
+    #: Whether the caller has passed the token, which is then never renewed.
+    is_token_given: bool = False
 
 
 def find(target: str | Sequence[str] | None, token: str | None, ca: str | os.PathLike[str] | None) -> Endpoint:
@@ -47,6 +62,7 @@ def find(target: str | Sequence[str] | None, token: str | None, ca: str | os.Pat
         ca = ca or os.environ.get("COTERIE_CA_FILE")
     if ca:
         endpoint = replace(endpoint, ca=Path(ca), is_cluster_ca=False)
+    endpoint = replace(endpoint, is_token_given=bool(token))
     token = (token or endpoint.token).strip()
     if not token or not all("!" <= character <= "~" for character in token):
         raise CoterieError("badInput", f"the token for {endpoint.origin} is not valid", "it is the text of a credential file")
@@ -110,6 +126,12 @@ def _saved(name: str | None) -> Endpoint:
         return _login(chosen, state / "logins")
     if not any(name in (None, record["name"]) and Path(record["data"]).exists() for record in records) and (hosted := _hosted(name)):
         return hosted
+    others = sorted({*running, *(path.stem for path in (state / "logins").glob("*.json"))})
+    if others and (name or not running):
+        problem = f"no cluster {name} runs here or has a login" if name else "no cluster runs here"
+        choice = f"run: coterie use {others[0] if len(others) == 1 else 'NAME'}"
+        remedy = f"give such a name, or give none and {choice}" if name else choice
+        raise CoterieError("noCluster", problem, f"your other clusters: {', '.join(others)}; {remedy}")
     if name:
         raise CoterieError("noCluster", f"no cluster {name} runs here or has a login", "see: coterie clusters; or give an https:// URL")
     if not running and Path("/etc/coterie/agent.yaml").exists():
@@ -127,7 +149,10 @@ def _hosted(name: str | None) -> Endpoint | None:
     found = {key.parts[-3]: key.parent for key in sorted(parent.glob("*/data/login.key")) if name in (None, key.parts[-3])}
     if len(found) > 1:
         raise CoterieError("noCluster", f"this host has nodes of several clusters: {', '.join(found)}", "set COTERIE_CLUSTER")
-    return next((replace(_login("login", data), origin=f"this host's node of {cluster}") for cluster, data in found.items()), None)
+    if not found:
+        return None
+    cluster, data = found.popitem()
+    return replace(_login("login", data), origin=f"this host's node of {cluster}", hosts=Hosts(cluster, program=data.parent / "coterie"))
 
 
 def _runs(node: Path) -> bool:
@@ -157,5 +182,5 @@ def _login(name: str, directory: Path) -> Endpoint:
     if ca and not ca.exists():
         raise CoterieError("notAllowed", f"the login {name} has no certificate authority", "log in again with a current coterie")
     urls = tuple(dict.fromkeys(f"{'http' if is_local else 'https'}://{place}" for place in given + consoles))
-    relay = directory / f"{name}@{os.uname().nodename}" if (directory.parent / "hosts" / f"{name}.json").exists() else None
-    return Endpoint(urls, _read(directory / f"{name}.key"), f"the login {name}", ca, is_cluster_ca=True, relay=relay)
+    hosts = Hosts(name, directory / f"{name}@{os.uname().nodename}") if (directory.parent / "hosts" / f"{name}.json").exists() else None
+    return Endpoint(urls, _read(directory / f"{name}.key"), f"the login {name}", ca, is_cluster_ca=True, hosts=hosts)

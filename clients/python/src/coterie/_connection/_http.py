@@ -3,23 +3,27 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import http.client
+import io
 import socket
 import ssl
 import time
 import zlib
 from collections.abc import Iterable, Iterator, Mapping
-from pathlib import Path
+from typing import Any, cast
 from urllib.parse import quote, urlsplit
 
 from .._errors import CoterieError
-from . import _relay
+from ._dial import CONNECT_SECONDS, dial
+from ._patience import Unreached
+from ._ssh import SSH
+from ._watch import STEP_SECONDS, Traffic, Watch
 
-_CONNECT_SECONDS = 3.0
 _IDLE_SECONDS = 30.0
-#: The timeout applies to each write or read of at most this size, so a large body can take longer on a slow link.
 _BLOCK_BYTES = 256 << 10
 _SAMPLE_BYTES = 16 << 10
+_UNREACHABLE = {errno.ENETDOWN, errno.ENETUNREACH, errno.EHOSTDOWN, errno.EHOSTUNREACH, errno.EADDRNOTAVAIL}
 
 
 @contextlib.contextmanager
@@ -28,7 +32,8 @@ def _network(url: str) -> Iterator[None]:
     try:
         yield
     except (OSError, http.client.HTTPException, zlib.error) as error:
-        raise CoterieError("noCluster", f"{url}: {str(error) or type(error).__name__}") from None
+        is_silence = isinstance(error, TimeoutError | socket.gaierror) or getattr(error, "errno", None) in _UNREACHABLE
+        raise (Unreached if is_silence else CoterieError)("noCluster", f"{url}: {str(error) or type(error).__name__}") from None
 
 
 def _gunzipped(chunks: Iterable[bytes]) -> Iterator[bytes]:
@@ -51,6 +56,25 @@ def is_compressible(data: bytes) -> bool:
 def is_remote(url: str) -> bool:
     """Tokens leave a machine only over HTTPS, and HTTPS on loopback usually leads into a tunnel."""
     return url.startswith("https:")
+
+
+class _Reader(io.RawIOBase):
+    """Stands for the socket of a `Response`."""
+
+    def __init__(self, connection: socket.socket, timeout: float, watch: Watch) -> None:
+        self._connection, self._timeout, self._watch = connection, timeout, watch
+
+    def makefile(self, mode: str) -> io.BufferedReader:
+        return io.BufferedReader(self)
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        if size := self._watch.call(self._connection, self._timeout, self._connection.recv_into, buffer):
+            self._watch.received_at = time.monotonic()
+            self._watch.count(size)
+        return size
 
 
 class Response(http.client.HTTPResponse):
@@ -82,9 +106,10 @@ def _is_usable(connection: socket.socket) -> bool:
 class Connections:
     """Safe across threads, but not across a fork. It ignores proxy variables, because a proxy would see the token of a plain request."""
 
-    def __init__(self, tls: ssl.SSLContext, relay: Path | None = None) -> None:
+    def __init__(self, tls: ssl.SSLContext, ssh: SSH | None = None) -> None:
         self._tls = tls
-        self._relay = relay
+        self._ssh = ssh
+        self._traffic: dict[str, Traffic] = {}
         #: By URL, the idle connections and when they expire.
         self._idle: dict[str, list[tuple[socket.socket, float]]] = {}
         self._is_closed = False
@@ -92,12 +117,15 @@ class Connections:
     def close(self) -> None:
         """A connection that is in use is closed at the end of its request."""
         self._is_closed = True
+        self.close_idle()
+
+    def close_idle(self) -> None:
         for idle in list(self._idle.values()):
             with contextlib.suppress(IndexError):
                 while True:
                     idle.pop()[0].close()
 
-    def _connect(self, url: str, timeout: float) -> socket.socket:
+    def _connect(self, url: str, timeout: float, watch: Watch) -> socket.socket:
         with contextlib.suppress(IndexError):
             while True:
                 connection, expiry = self._idle.setdefault(url, []).pop()
@@ -105,25 +133,47 @@ class Connections:
                     return connection
                 connection.close()
         parts = urlsplit(url)
-        with _network(url):
-            connection = _relay.dial(self._relay, parts, timeout)
-            return self._tls.wrap_socket(connection, server_hostname=parts.hostname) if parts.scheme == "https" else connection
+        # A node that has answered before is more likely behind a crowded link than frozen.
+        timeout = timeout if watch.traffic.has_answered else min(timeout, CONNECT_SECONDS)
+        with _network(url), contextlib.ExitStack() as cleanup:
+            connection = cleanup.enter_context(dial(self._ssh, parts, timeout, watch))
+            if parts.scheme == "https":
+                connection = secured = self._tls.wrap_socket(connection, server_hostname=parts.hostname, do_handshake_on_connect=False)
+                watch.call(cleanup.enter_context(secured), timeout, secured.do_handshake)
+                watch.received_at = time.monotonic()
+            cleanup.pop_all()
+            return connection
 
     @contextlib.contextmanager
     def request(
-        self, url: str, method: str, target: str, headers: Mapping[str, str], body: bytes | Iterable[bytes], timeout: float
+        self,
+        url: str,
+        method: str,
+        target: str,
+        headers: Mapping[str, str],
+        body: bytes | Iterable[bytes],
+        timeout: float,
+        watch: Watch | None = None,
     ) -> Iterator[Response]:
-        """`url` is the node's, and `target` the encoded path and query. Raises `noCluster` if the connection fails."""
-        connection, response = self._connect(url, min(timeout, _CONNECT_SECONDS)), None
+        """`url` is the node's, and `target` the encoded path and query.
+
+        Raises `noCluster` if the connection fails, or moves no bytes for `timeout` seconds.
+        """
+        watch = watch or Watch()
+        watch.traffic = self._traffic.setdefault(url, watch.traffic)
+        connection, response = self._connect(url, timeout, watch), None
         try:
-            connection.settimeout(timeout)
-            is_sent = _send(connection, url, _message(url, method, target, headers, body))
+            watch.is_connected = True
+            connection.settimeout(STEP_SECONDS)
+            is_sent = _send(connection, url, _message(url, method, target, headers, body), timeout, watch)
             with _network(url):
-                response = Response(connection)
+                response = Response(cast(socket.socket, _Reader(connection, timeout, watch)))
                 response.url = url
                 response.begin()
+            watch.traffic.has_answered = True
             yield response
         finally:
+            watch.is_connected = False
             if response:
                 response.close()
             if response and response.is_complete and is_sent and not response.will_close and not self._is_closed:
@@ -151,13 +201,16 @@ def _message(url: str, method: str, target: str, headers: Mapping[str, str], bod
         yield b"0\r\n\r\n"
 
 
-def _send(connection: socket.socket, url: str, message: Iterable[bytes]) -> bool:
+def _send(connection: socket.socket, url: str, message: Iterable[bytes], timeout: float, watch: Watch) -> bool:
     """Returns False if the node has stopped reading. Its answer may then say why."""
     for data in message:
         with _network(url):
             try:
-                for start in range(0, len(data), _BLOCK_BYTES):
-                    connection.sendall(memoryview(data)[start : start + _BLOCK_BYTES])
+                rest = memoryview(data)
+                while rest:
+                    watch.check()
+                    watch.count(size := watch.call(connection, timeout, connection.send, rest[:_BLOCK_BYTES]))
+                    rest, watch.sent_at = rest[size:], time.monotonic()
             except (ConnectionError, ssl.SSLError):
                 return False
     return True

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import contextlib
+import copy
 import gzip
 import json
+import math
 import os
 import secrets
 import ssl
+import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
 from email.message import Message
 from typing import Any, TypeVar
 from urllib.parse import quote, urlencode
@@ -17,12 +21,20 @@ from urllib.parse import quote, urlencode
 from .._errors import CoterieError, log
 from ._discovery import Endpoint, host_of, is_safe_url
 from ._http import Connections, Response, is_compressible, is_remote
+from ._patience import GRACE_SECONDS, Failures, GaveUp, Patience, Unreached
+from ._ssh import SSH
 from ._upload import Body
+from ._watch import Watch
 
 T = TypeVar("T")
 
 #: A node that is silent for this long, beyond the time that a request asks it to wait, is given up for the next one.
 _SILENCE_SECONDS = 10.0
+#: Twice the interval of a stream's heartbeats.
+LEAST_SILENCE_SECONDS = 4.0
+_DEFAULT_TIMEOUT = 30.0
+#: How long a node may still refuse a login that has been renewed.
+_RENEWAL_LAG_SECONDS = 5.0
 _STORED_BYTES_PER_SECOND = 5e6
 _MEMBERS_SECONDS = 60.0
 #: With this header a client asks for compressed answers, and a node replies that it takes compressed shards.
@@ -63,7 +75,9 @@ class _Session:
 
     def __init__(self, tls: ssl.SSLContext, endpoint: Endpoint) -> None:
         self.process = os.getpid()
-        self.connections = Connections(tls, endpoint.relay)
+        self.ssh = SSH(endpoint.hosts) if endpoint.hosts else None
+        self.connections = Connections(tls, self.ssh)
+        self.lock = threading.Lock()
         self._idle_keys: list[tuple[str, int]] = []
 
     @contextlib.contextmanager
@@ -90,32 +104,73 @@ def _tls(endpoint: Endpoint) -> ssl.SSLContext:
     return context
 
 
+@dataclass
+class _Shared:
+    """What a transport and its variants know of the cluster. Times are monotonic."""
+
+    url: str
+    urls: list[str]
+    session: _Session
+    takes_gzip: dict[str, bool] = field(default_factory=dict)
+    members_due: float = 0.0
+    reminder_due: float = 0.0
+    answered_at: float = -math.inf
+    is_offline: bool = False
+    is_closed: bool = False
+
+
+class _TokenRefused(Exception):
+    """Its argument is the node's error."""
+
+
 class Transport:
     """Sends requests, and repeats them at other nodes after a failure. Safe across threads and forks."""
 
-    def __init__(self, endpoint: Endpoint, timeout: float) -> None:
-        self.timeout = timeout
-        self.url = self.first_url = endpoint.urls[0]
-        self._endpoint, self._urls, self._tls = endpoint, list(endpoint.urls), _tls(endpoint)
-        self._members_due = self._reminder_due = 0.0
-        self._last_session = _Session(self._tls, endpoint)
-        self._is_closed = False
-        self._takes_gzip: dict[str, bool] = {}
+    def __init__(self, endpoint: Endpoint, timeout: float | None) -> None:
+        """A `timeout` also limits the wait for a lost network."""
+        self.timeout, self._is_timeout_given = _DEFAULT_TIMEOUT if timeout is None else timeout, timeout is not None
+        self.first_url, self._endpoint, self._tls = endpoint.urls[0], endpoint, _tls(endpoint)
+        self._shared = _Shared(self.first_url, list(endpoint.urls), _Session(self._tls, endpoint))
+        self.patience = Patience()
+        self._recover: Callable[[float], bool] | None = None
+
+    def variant(self, patience: Patience, recover: Callable[[float], bool] | None = None) -> Transport:
+        """The same connections with another patience.
+
+        After a conflict, `recover` gets the time at which the call began, and returns whether to repeat it.
+        """
+        other = copy.copy(self)
+        other.patience, other._recover = patience, recover
+        return other
+
+    def patient(self, timeout: float | None = None, grace: float = GRACE_SECONDS) -> Transport:
+        """The variant for work under way, which waits for a lost network. After `timeout` it raises `GaveUp`."""
+        return self.variant(Patience(True, math.inf if timeout is None else time.monotonic() + timeout, grace, self.patience))
+
+    @property
+    def url(self) -> str:
+        """The node that gets the next request."""
+        return self._shared.url
+
+    @property
+    def is_offline(self) -> bool:
+        """Whether a request has found the network lost, and none has been answered since."""
+        return self._shared.is_offline
 
     @property
     def _session(self) -> _Session:
-        if self._last_session.process != os.getpid():
-            self._last_session.connections.close()  # Only this process's copies of the sockets.
-            self._last_session = _Session(self._tls, self._endpoint)
-        return self._last_session
+        if self._shared.session.process != os.getpid():
+            self._shared.session.connections.close()  # Only this process's copies of the sockets.
+            self._shared.session = _Session(self._tls, self._endpoint)
+        return self._shared.session
 
     def close(self) -> None:
-        self._is_closed = True
+        self._shared.is_closed = True
         self._session.connections.close()
 
     def learn_members(self) -> None:
         """Adds the cluster's live members to the nodes to fail over to. It asks each known node at most once."""
-        self._members_due = time.monotonic() + _MEMBERS_SECONDS
+        self._shared.members_due = time.monotonic() + _MEMBERS_SECONDS
         members = self.call("GET", "/v1/members", timeout=0)["members"]
         scheme = self.url.partition(":")[0]
         found = [
@@ -123,7 +178,7 @@ class Transport:
             for member in members
             if member.get("httpPort") and member["state"] == "alive"
         ]
-        self._urls = list(dict.fromkeys([*self._endpoint.urls, self.url, *filter(is_safe_url, found)]))
+        self._shared.urls = list(dict.fromkeys([*self._endpoint.urls, self.url, *filter(is_safe_url, found)]))
 
     def call(
         self,
@@ -145,9 +200,16 @@ class Transport:
             except ValueError:
                 raise CoterieError("failed", f"{response.url}{path} did not answer with JSON", "is it a Coterie node?") from None
 
-        with self._session.key() if once else contextlib.nullcontext() as key:
-            (answer,) = self._exchange(method, path, lambda: query, content, {"Idempotency-Key": key} if key else {}, parse, wait, timeout)
-        return answer
+        while True:
+            began = time.monotonic()
+            try:
+                with self._session.key() if once else contextlib.nullcontext() as key:
+                    headers = {"Idempotency-Key": key} if key else {}
+                    (answer,) = self._exchange(method, path, lambda: query, content, headers, parse, wait, timeout)
+                return answer
+            except CoterieError as error:
+                if not (error.code == "conflict" and self._recover and self._recover(began)):
+                    raise
 
     def download(self, path: str) -> tuple[bytes, Message]:
         """The whole body and its headers. A body that was cut is requested again."""
@@ -177,74 +239,152 @@ class Transport:
         wait: float,
         timeout: float | None,
     ) -> Iterator[T]:
-        if time.monotonic() > self._members_due:
+        shared, progressed_at = self._shared, time.monotonic()
+        if progressed_at > shared.members_due and not shared.is_offline:
             with contextlib.suppress(CoterieError):  # The request itself reports an outage.
                 self.learn_members()
-        headers = headers | {"Authorization": f"Bearer {self._endpoint.token}"}
-        size, headers = (len(content), headers) if isinstance(content, bytes) else (content.size, headers | content.headers)
-        silence = min(_SILENCE_SECONDS, timeout or _SILENCE_SECONDS) + wait + size / _STORED_BYTES_PER_SECOND
-        failures: dict[str, CoterieError] = {}
-        failing_since = deadline = 0.0
-        pause = 0.02
+                progressed_at = time.monotonic()
+        is_work, limit = self.patience.waits_offline and timeout is None, self.timeout if timeout is None else timeout
+        given = max(self.timeout, LEAST_SILENCE_SECONDS) if self._is_timeout_given else math.inf
+        silence = min(_SILENCE_SECONDS, given if is_work else timeout or math.inf) + wait
+        waits_offline = is_work and not self._is_timeout_given
+        failures, pause, renewed_at = Failures(limit, waits_offline), 0.02, math.inf
+
+        def is_overdue() -> bool:
+            """Whether the timeout of `connect` is over. After the first failure another node gets a chance, however short that is."""
+            return time.monotonic() > max(progressed_at + given, failures.since + GRACE_SECONDS if failures.by_url else 0)
+
+        def check(watch: Watch) -> None:
+            self.patience.check(max(progressed_at, watch.received_at) if watch.is_connected else progressed_at)
+            if not watch.is_connected and is_overdue():
+                raise Unreached("noCluster", f"{url}: no connection within timeout={self.timeout} s")
+
         while True:
-            if self._is_closed:
+            if shared.is_closed:
                 raise RuntimeError("the connection to the cluster has been closed")
-            url, session = self.url, self._session
-            body, encodings = self._encoded(content, url, path)
-            # By default a space would become a plus sign, which nodes take literally.
-            parameters = urlencode(query() or {}, quote_via=quote)
-            target = f"{path}?{parameters}" if parameters else path
+            url, session, watch, began = shared.url, self._session, Watch(check), time.monotonic()
             try:
-                with session.connections.request(url, method, target, headers | encodings, body, silence) as response:
-                    self._takes_gzip[url] = _ACCEPTS in response.headers
-                    if response.status == 400 and "Content-Encoding" in encodings and not self._takes_gzip[url]:
-                        continue  # The node has returned to an earlier release.
-                    if not 200 <= response.status < 300:
-                        raise _error_of(response, f"{method} {url}{target}")
-                    for item in parse(response):
-                        yield item
-                        failures.clear()
-                        if session.process != os.getpid():
-                            break
-                    else:
-                        return
-                continue  # A forked child resumes on a connection of its own.
+                try:
+                    with self._attempt(url, method, path, query(), content, headers, silence, watch) as response:
+                        for item in parse(response):
+                            shared.answered_at = max(shared.answered_at, watch.received_at)
+                            yield item
+                            progressed_at, renewed_at = time.monotonic(), math.inf
+                            if failures.by_url:
+                                failures, pause = Failures(limit, waits_offline), 0.02
+                            if session.process != os.getpid():
+                                break  # A forked child resumes on a connection of its own.
+                        else:
+                            return
+                except _TokenRefused as refused:
+                    renewed_at = self._renew(refused.args[0], renewed_at, watch)
+                continue
+            except GaveUp:
+                if time.monotonic() - max(began, shared.answered_at) > GRACE_SECONDS / 2 and watch.received_at < began:
+                    self._leave(url)  # Otherwise a caller with short timeouts would never get past a frozen node.
+                raise
             except CoterieError as error:
                 if error.code not in _RETRIED_CODES:
                     raise
-                failure = error
-            if not failures:
-                failing_since = time.monotonic()
-                deadline = failing_since + (self.timeout if timeout is None else timeout)
-            failures[url] = failure
-            if max(failing_since + _QUIET_SECONDS, self._reminder_due) <= (now := time.monotonic()) < deadline:
-                self._reminder_due = now + _REMINDER_SECONDS
-                log.warning("coterie: waiting up to %.0f s more for the cluster: %s", deadline - now, self._outage(list(failures.values())))
-            urls = self._urls
-            if self.url == url:
-                self.url = urls[(urls.index(url) + 1) % len(urls)] if url in urls else urls[0]
-            if failures.keys() >= set(urls):
-                if time.monotonic() >= deadline:
-                    raise self._outage(list(failures.values()))
-                time.sleep(pause)
-                pause = min(2 * pause, 0.5)
+                if not failures.by_url:
+                    # A node has served the request until now, unless it was never reached or has left waiting work in silence.
+                    was_served = watch.sent_at > began and not (is_work and isinstance(error, Unreached))
+                    progressed_at = time.monotonic() if was_served else max(progressed_at, watch.received_at, watch.sent_at)
+                others_are_served = shared.answered_at > max(began, watch.received_at, watch.sent_at) + GRACE_SECONDS
+                failures.add(url, error, shared.urls, others_are_served, time.monotonic())
+                if isinstance(error, Unreached):
+                    session.connections.close_idle()  # This machine may have another address now.
+            self._leave(url)
+            if failures.is_final or failures.has_tried_all and is_overdue():
+                raise self._outage(failures)
+            self._report(failures, limit)
+            if failures.has_tried_all:
+                self.patience.sleep(pause, progressed_at)
+                pause = min(2 * pause, 2 if failures.is_offline else 0.5)
+
+    @contextlib.contextmanager
+    def _attempt(
+        self,
+        url: str,
+        method: str,
+        path: str,
+        query: Mapping[str, str | int] | None,
+        content: bytes | Body,
+        headers: dict[str, str],
+        silence: float,
+        watch: Watch,
+    ) -> Iterator[Response]:
+        """Sends the request to one node, and raises unless that accepts it."""
+        shared, headers = self._shared, headers | {"Authorization": f"Bearer {self._endpoint.token}"}
+        size, headers = (len(content), headers) if isinstance(content, bytes) else (content.size, headers | content.headers)
+        silence += size / _STORED_BYTES_PER_SECOND
+        # By default a space would become a plus sign, which nodes take literally.
+        target = f"{path}?{urlencode(query, quote_via=quote)}" if query else path
+        while True:
+            body, encodings = self._encoded(content, url, path)
+            with self._session.connections.request(url, method, target, headers | encodings, body, silence, watch) as response:
+                if response.status != 401:  # The renewal may still wait for the network.
+                    shared.answered_at, shared.is_offline = time.monotonic(), False
+                shared.takes_gzip[url] = _ACCEPTS in response.headers
+                if response.status == 400 and "Content-Encoding" in encodings and not shared.takes_gzip[url]:
+                    continue  # The node has returned to an earlier release.
+                try:
+                    if not 200 <= response.status < 300:
+                        raise _error_of(response, f"{method} {url}{target}")
+                    yield response
+                    return
+                except CoterieError as error:
+                    # 403 is for a valid token that lacks a right.
+                    if error.code == "notAllowed" and (response.status != 403 or " expired at " in error.message):
+                        raise _TokenRefused(error) from None
+                    raise
+
+    def _renew(self, refusal: CoterieError, renewed_at: float, watch: Watch) -> float:
+        """Returns when the login was renewed for this request, which is to be repeated. `renewed_at` is infinite at its first refusal."""
+        if not (ssh := self._session.ssh) or self._endpoint.is_token_given:
+            raise refusal from None
+        if renewed_at == math.inf:
+            ssh.renew(refusal, watch)
+            return time.monotonic()
+        if time.monotonic() - renewed_at > _RENEWAL_LAG_SECONDS:
+            raise CoterieError("notAllowed", refusal.message, ssh.hosts.hint) from None
+        self.patience.sleep(0.2, renewed_at)
+        return renewed_at
+
+    def _leave(self, url: str) -> None:
+        """Moves on to the next node, unless another thread has."""
+        if self.url == url:
+            urls = self._shared.urls
+            self._shared.url = urls[(urls.index(url) + 1) % len(urls)] if url in urls else urls[0]
+
+    def _report(self, failures: Failures, limit: float) -> None:
+        shared, now = self._shared, time.monotonic()
+        if failures.is_offline:
+            with self._session.lock:
+                was_offline, shared.is_offline = shared.is_offline, True
+            if not was_offline:
+                log.warning("coterie: waiting up to an hour for the network: %s", self._outage(failures).message)
+        elif failures.spent is not None and _QUIET_SECONDS <= failures.spent < limit and now >= shared.reminder_due:
+            shared.reminder_due = now + _REMINDER_SECONDS
+            log.warning("coterie: waiting up to %.0f s more for the cluster: %s", limit - failures.spent, self._outage(failures))
 
     def _encoded(self, content: bytes | Body, url: str, path: str) -> tuple[bytes | Iterator[bytes], dict[str, str]]:
         """The body for this node, and the headers about compression."""
         headers = {_ACCEPTS: "gzip"} if is_remote(url) else {}
         if not isinstance(content, bytes):
             return content.chunks(), headers
-        is_taken = self._takes_gzip.get(url) and path.endswith(("/shards", "/direct"))
+        is_taken = self._shared.takes_gzip.get(url) and path.endswith(("/shards", "/direct"))
         if is_taken and len(content) >= _COMPRESSED_BYTES and is_compressible(content):
             return gzip.compress(content, 1, mtime=0), headers | {"Content-Encoding": "gzip"}
         return content, headers
 
-    def _outage(self, failures: list[CoterieError]) -> CoterieError:
-        for failure in failures:
-            if failure.code != "noCluster":
-                return failure
-        reasons = "; ".join(failure.message for failure in failures[:5])
-        hint = None
+    def _outage(self, failures: Failures) -> CoterieError:
+        errors, hosts = list(failures.by_url.values()), self._endpoint.hosts
+        for error in errors:
+            if error.code != "noCluster" and not failures.is_offline:
+                return error
+        reasons = "; ".join(dict.fromkeys(error.message for error in errors[:5]))
+        hint = next((error.hint for error in errors if error.hint), hosts.hint if hosts else None)
         if "mismatch" in reasons:
             hint = "use an address of the node, or add this name to its certificate with agent --http-name"
         elif "has expired" in reasons or "not yet valid" in reasons:

@@ -1,21 +1,20 @@
-"""Scatter jobs: creating one, and reading its results."""
+"""A scatter job: waiting for it, reading its results, and mending it."""
 
 from __future__ import annotations
 
 import contextlib
-import secrets
 import warnings
 from collections.abc import Generator, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
 
-from .._connection._transport import Transport, milliseconds, segment, waits
+from .._connection._patience import GRACE_SECONDS, GaveUp, Patience
+from .._connection._transport import LEAST_SILENCE_SECONDS, Transport, milliseconds, segment, waits
 from .._connection._upload import Upload
 from .._errors import CoterieError, JobFailed, JobWarning, log, shard_name
-from .._files._archive import StrPath, Tree, pack, project_tree
+from .._files._archive import StrPath, pack, project_tree
 from .._files._doubts import doubt_error, strictly
-from .._files._here import with_umask
 from .._files._output import OutputFolder
 from .._job_logs import LogChunk, RunningShard
 from .._results import ShardResult, unpack
@@ -27,8 +26,6 @@ from ._pieces import send
 from ._result_stream import ResultStream
 from ._waits import WaitLog
 
-#: A larger archive is offered by its digest before it is sent.
-_OFFERED_BYTES = 1 << 20
 #: How long a node waits for a job's root that is being replaced.
 _ROOT_SECONDS = 35
 
@@ -42,8 +39,6 @@ class Job(Retrier):
         #: Whether a complete read lets the cluster remove the results when it needs room.
         self._acknowledges = False
         self._has_read_output = self._has_read_shards = self._has_read_merge_files = False
-        #: The cluster's warnings about the job's options, if this client has created it.
-        self._warnings: list[str] = []
         #: The run whose failed shards have been warned about.
         self._warned_run: int | None = None
 
@@ -52,20 +47,36 @@ class Job(Retrier):
 
     def status(self) -> dict[str, Any]:
         """The document of `coterie gather show --json`."""
-        return self._status(0)
+        return self._status(self._transport)
 
-    def _status(self, wait: float) -> dict[str, Any]:
+    def _status(self, transport: Transport, wait: float = 0) -> dict[str, Any]:
         query = {"timeoutMilliseconds": milliseconds(wait)}
-        status: dict[str, Any] = self._transport.call("GET", f"{self._path}/wait", query=query, wait=wait)
+        status: dict[str, Any] = transport.call("GET", f"{self._path}/wait", query=query, wait=wait)
         return status
 
+    @contextlib.contextmanager
+    def _within(self, timeout: float | None, grace: float = LEAST_SILENCE_SECONDS) -> Iterator[Transport]:
+        """A transport that waits for a lost network until the timeout. A download continues beyond that while bytes arrive."""
+        try:
+            yield self._transport.patient(timeout, grace)
+        except GaveUp:
+            raise TimeoutError(f"the cluster has not answered about job {self.id} within {timeout} s") from None
+
     def wait(self, timeout: float | None = None) -> dict[str, Any]:
-        """The job's document once it has ended, in whatever state. Raises `TimeoutError` if it still runs."""
+        """The job's document once it has ended, in whatever state. Raises `TimeoutError` if it still runs, or no node answers in time."""
+        return self._wait(timeout)
+
+    def _wait(self, timeout: float | None, must_be_map: bool = False) -> dict[str, Any]:
         wait_log = WaitLog()
-        for seconds in waits(timeout, longest=WaitLog.SECONDS):
-            if (status := self._status(seconds))["state"] != "running":
-                return status
-            wait_log.check(lambda: status)
+        with self._within(timeout, GRACE_SECONDS) as transport:
+            for seconds in waits(timeout, longest=WaitLog.SECONDS):
+                status = self._status(transport, 0 if must_be_map else seconds)
+                if must_be_map and _map_results.MAP_LEAF not in status["leaf"]:
+                    raise ValueError(f"job {self.id} was not started by Cluster.map: read it with result() or results()")
+                if status["state"] != "running":
+                    return status
+                must_be_map = False
+                wait_log.check(status.copy)
         raise TimeoutError(f"job {self.id} still runs after {timeout} s")
 
     def result(self, timeout: float | None = None) -> str:
@@ -77,12 +88,13 @@ class Job(Retrier):
 
     def merge_files(self, timeout: float | None = None) -> dict[str, bytes]:
         """Waits for the regular files that the merge wrote into `$COTERIE_OUT`, by relative path."""
-        status = self._await_success(timeout)
-        self._warn_if_partial(status, stacklevel=3)
-        files = unpack(self._transport.download(f"{self._path}/shards/merge/files")[0])
+        with self._within(timeout) as transport:
+            status = self._await_success(transport, timeout)
+            self._warn_if_partial(status, stacklevel=3)
+            files = unpack(transport.download(f"{self._path}/shards/merge/files")[0])
         self._has_read_merge_files = True
         if self._has_read_output:
-            self._acknowledge(status)
+            self._acknowledge(status, transport)
         return files
 
     def save_files(self, directory: StrPath) -> None:
@@ -97,8 +109,8 @@ class Job(Retrier):
                 folder.install(result._archive, f"shard {result.shard}")
         except JobFailed as error:
             failure = error
-        if not failure and (status := self.status())["merge"] is not None:
-            folder.install(self._transport.download(f"{self._path}/shards/merge/files")[0], "the merge")
+        if not failure and (status := self._status(self._transport.patient()))["merge"] is not None:
+            folder.install(self._transport.patient().download(f"{self._path}/shards/merge/files")[0], "the merge")
             self._has_read_merge_files = not folder.clash
         doubt = folder.doubt() if not failure and _is_strict(status) else None
         if not doubt and (warning := folder.other_files_warning()):
@@ -114,16 +126,16 @@ class Job(Retrier):
         if self._has_read_output:
             self._acknowledge(status)
 
-    def _await_success(self, timeout: float | None) -> dict[str, Any]:
+    def _await_success(self, transport: Transport, timeout: float | None) -> dict[str, Any]:
         if (status := self.wait(timeout))["state"] not in ("succeeded", "partial"):
-            raise self._failure(status)
+            raise self._failure(transport, status)
         return status
 
-    def _failure(self, status: dict[str, Any]) -> JobFailed:
+    def _failure(self, transport: Transport, status: dict[str, Any]) -> JobFailed:
         outputs: dict[int | None, str] = {}
         for shard in (failure["shard"] for failure in status["failures"][:3]):
             with contextlib.suppress(CoterieError):  # The job's failure matters more than why its output is missing.
-                if "\0" not in (text := self._failed_output("setup" if shard is None else shard)[-3_000:]):
+                if "\0" not in (text := self._failed_output(transport, "setup" if shard is None else shard)[-3_000:]):
                     outputs[shard] = "\n".join(text.rstrip().splitlines()[-20:])
         return JobFailed(status, outputs)
 
@@ -137,8 +149,9 @@ class Job(Retrier):
         self._warned_run = status["run"]
 
     def _output(self, timeout: float | None) -> bytes:
-        status = self._await_success(timeout)
-        output, headers = self._transport.download(f"{self._path}/output")
+        with self._within(timeout) as transport:
+            status = self._await_success(transport, timeout)
+            output, headers = transport.download(f"{self._path}/output")
         self._warn_if_partial(status, stacklevel=4)
         for note in map(unquote, headers.get_all("Coterie-Warning", [])):
             if status["state"] != "partial" or " shards failed" not in note:
@@ -146,20 +159,22 @@ class Job(Retrier):
         # The files of shards come only with `results`, so this read may not have been complete.
         if self._has_read_shards or "Coterie-Shards-With-Files" not in headers:
             self._has_read_output = True
-            self._acknowledge(status)
+            self._acknowledge(status, transport)
         return output
 
-    def _acknowledge(self, status: dict[str, Any]) -> None:
+    def _acknowledge(self, status: dict[str, Any], reading: Transport | None = None) -> None:
         if not self._acknowledges or status["state"] != "succeeded":
             return
+        # The caller has its results, so this does not wait for the network.
+        transport = self._transport.variant(Patience(outer=(reading or self._transport).patience))
         try:
-            if status["merge"] is None or self._has_read_merge_files or not self._merge_has_files():
-                self._transport.call("POST", f"{self._path}/acknowledge", {"position": 0, "run": status["run"], "whole": True}, timeout=0)
+            if status["merge"] is None or self._has_read_merge_files or not self._merge_has_files(transport):
+                transport.call("POST", f"{self._path}/acknowledge", {"position": 0, "run": status["run"], "whole": True}, timeout=0)
         except CoterieError as error:
             log.warning("coterie: job %s keeps its results, because they could not be acknowledged: %s", self.id, error)
 
-    def _merge_has_files(self) -> bool:
-        return any(self._transport.stream(f"{self._path}/shards/merge/files", dict, lambda chunks: chunks))
+    def _merge_has_files(self, transport: Transport) -> bool:
+        return any(transport.stream(f"{self._path}/shards/merge/files", dict, lambda chunks: chunks))
 
     def results(self) -> Iterator[ShardResult]:
         """Each shard's result as soon as it is stored, failed ones included. Raises `JobFailed` at the end if the job did not succeed."""
@@ -169,11 +184,12 @@ class Job(Retrier):
 
     def _results(self) -> Generator[ShardResult, None, dict[str, Any]]:
         """Yields each shard's result once, and returns the job's document."""
-        stream, seen, done = ResultStream(self._transport, self._path, only_mine=False), set(), 0
+        transport = self._transport.patient()
+        stream, seen, done = ResultStream(transport, self._path, only_mine=False), set(), 0
         has_warned, wait_log = False, WaitLog()
         for result in stream:
             if not result:
-                wait_log.check(self.status)
+                wait_log.check(lambda: self._status(transport))
             if result and result.shard not in seen:
                 seen.add(result.shard)
                 done += result.ok
@@ -183,7 +199,7 @@ class Job(Retrier):
                     warnings.warn(message, JobWarning, stacklevel=3)
                 yield result
         if stream.end["state"] not in ("succeeded", "partial"):
-            raise self._failure(stream.end)
+            raise self._failure(transport, stream.end)
         if stream.removed:
             raise CoterieError("notFound", f"{stream.removed} results of job {self.id} were delivered before, and have been removed")
         if (missing := stream.end["shards"]["successful"] - done) > 0:
@@ -196,17 +212,14 @@ class Job(Retrier):
 
     def values(self, timeout: float | None = None, *, out: StrPath | None = None, default: object = ...) -> list[Any]:
         """Waits for the results of `Cluster.map`, in order. Raises `JobFailed` if a call has none, unless there is a `default`."""
-        return _map_results.values(self._transport, self._path, self._await_map(timeout), out, default)
+        with self._within(timeout) as transport:
+            return _map_results.values(transport, self._path, self._wait(timeout, must_be_map=True), out, default)
 
     def failures(self, timeout: float | None = None) -> dict[int, str]:
         """Waits for the end of `Cluster.map`, and returns the output and traceback of each failed call, by the index of its item."""
-        self._await_map(timeout)
-        return _map_results.failures(self._transport, self._path)
-
-    def _await_map(self, timeout: float | None) -> dict[str, Any]:
-        if _map_results.MAP_LEAF not in self.status()["leaf"]:
-            raise ValueError(f"job {self.id} was not started by Cluster.map: read it with result() or results()")
-        return self.wait(timeout)
+        with self._within(timeout) as transport:
+            self._wait(timeout, must_be_map=True)
+            return _map_results.failures(transport, self._path)
 
     def cancel(self) -> None:
         self._transport.call("POST", f"{self._path}/cancel", once=True)
@@ -233,26 +246,26 @@ class Job(Retrier):
 
         `follow` continues until the job, or the chosen shard, has ended. `running` leaves out finished shards.
         """
-        return filter(None, LogStream(self._transport, self._path, shard, follow, running))
+        return filter(None, LogStream(self._transport.patient(), self._path, shard, follow, running))
 
     def failed_output(self, shard: int) -> str:
         """The last MiB of standard output of a failed shard's last attempt."""
-        return self._failed_output(f"{shard:d}")
+        return self._failed_output(self._transport.patient(), f"{shard:d}")
 
-    def _failed_output(self, part: int | str) -> str:
-        return self._transport.download(f"{self._path}/shards/{part}/failed-output")[0].decode("utf-8", "replace")
+    def _failed_output(self, transport: Transport, part: int | str) -> str:
+        return transport.download(f"{self._path}/shards/{part}/failed-output")[0].decode("utf-8", "replace")
 
     def failed_files(self, shard: int) -> dict[str, bytes]:
         """The regular files that a failed shard's last attempt wrote into `$COTERIE_OUT`, by relative path."""
         return unpack(self._failed_archive(shard))
 
     def _failed_archive(self, shard: int) -> bytes:
-        return self._transport.download(f"{self._path}/shards/{shard:d}/failed-files")[0]
+        return self._transport.patient().download(f"{self._path}/shards/{shard:d}/failed-files")[0]
 
     def save_failed_files(self, directory: StrPath) -> list[int]:
         """Writes the files of each failed shard's last attempt into `directory/failed-N`, and returns those shards."""
         saved = []
-        for shard in self._transport.call("GET", f"{self._path}/failed")["shards"]:
+        for shard in self._transport.patient().call("GET", f"{self._path}/failed")["shards"]:
             if archive := self._failed_archive(shard):
                 folder = OutputFolder(Path(directory, f"failed-{shard}"))
                 folder.install(archive, f"shard {shard}")
@@ -271,7 +284,9 @@ class Job(Retrier):
             tree = project_tree(workdir, files)
         if tree:
             with pack(tree) as archive:
-                body["archive"] = send(self._transport, self._path, "retry-files", Upload(archive, is_archive=True), {})["archive"]
+                body["archive"] = send(self._transport.patient(), self._path, "retry-files", Upload(archive, is_archive=True), {})[
+                    "archive"
+                ]
         for warning in self._transport.call("POST", f"{self._path}/retry", body, once=True).get("warnings", []):
             warnings.warn(f"job {self.id}: {warning}", JobWarning, stacklevel=3)
 
@@ -304,47 +319,6 @@ def unfit_nodes(status: dict[str, Any]) -> str | None:
 
 def job_path(id: str) -> str:
     return f"/v1/gathers/{segment(id)}"
-
-
-def discard(job: Job) -> None:
-    """Stops and removes a job. If the cluster cannot be reached, it cancels an open job itself, and removes it later."""
-    for step in (job.cancel, job.delete):
-        try:
-            step()
-        except CoterieError as error:
-            if error.code != "conflict":
-                return
-
-
-@contextlib.contextmanager
-def opening(transport: Transport, options: Mapping[str, object], tree: Tree) -> Iterator[Job]:
-    """Creates a job and ships its files. The caller sends its input; if that fails, the job is discarded."""
-    with pack(tree) as archive:
-        body = {"name": f"python-{secrets.token_hex(6)}"} | {key: value for key, value in options.items() if value is not None}
-        document = with_umask(lambda fields: transport.call("POST", "/v1/gathers", fields, once=True), body | {"open": True})
-        job = Job(transport, document["id"])
-        job._warnings = document.get("warnings", [])
-        try:
-            if tree:
-                upload = Upload(archive, is_archive=True)
-                query = {"sha256": upload.sha256.hex()}
-                if upload.size < _OFFERED_BYTES or not offer(transport, job, query):
-                    send(transport, job_path(job.id), "files", upload, query)
-            yield job
-        except BaseException:
-            discard(job)
-            raise
-
-
-def offer(transport: Transport, job: Job, query: Mapping[str, str]) -> bool:
-    """Gives the job the archive with the query's `sha256`. Returns False if the cluster does not have it."""
-    try:
-        transport.call("PUT", f"{job._path}/files", query=query)
-    except CoterieError as error:
-        if error.code != "notFound":
-            raise
-        return False
-    return True
 
 
 def job_fields(options: Mapping[str, object]) -> dict[str, object]:

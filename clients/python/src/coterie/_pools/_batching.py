@@ -95,6 +95,8 @@ class Group:
     #: The `Batch.forecast` and `Batch.ticket` of the last batch that started with this group.
     forecast: int | None = None
     ticket: int = 0
+    #: How long the client took to pickle large values again for the first call. None if the calls repeat no such value.
+    copy_seconds: float | None = None
 
     @property
     def size(self) -> int:
@@ -112,7 +114,8 @@ class Group:
     def part(self, start: int, end: int | None = None) -> Group:
         if len(arguments := self.arguments[start:end]) == len(self.arguments):
             return self
-        return replace(self, arguments=arguments, first=self.first + start, number=self.number + start)
+        seconds = 0.0 if start and self.copy_seconds else self.copy_seconds
+        return replace(self, arguments=arguments, copy_seconds=seconds, first=self.first + start, number=self.number + start)
 
 
 def fail(groups: list[Group], error: BaseException) -> None:

@@ -12,7 +12,9 @@ from collections.abc import Callable
 from concurrent.futures import CancelledError
 from typing import Any
 
+from .._connection._patience import Patience
 from .._connection._transport import Transport
+from .._connection._watch import STEP_SECONDS
 from .._errors import JobFailed, WorkerCrashed, check_process, log
 from .._files._archive import Tree
 from .._files._written import Output
@@ -20,6 +22,7 @@ from .._jobs._job import Job
 from .._jobs._nodes import LeftOut, leaf_nodes
 from .._protocol import FRAME, STREAM_BYTES, Batch, Kind, Needs, Outcome, Reply, decode_outcomes, encode
 from .._replies import _outcomes
+from .._replies._notices import Notices
 from .._replies._printing import Printer, without_pieces
 from .._results import ShardResult
 from .._shipping._changes import MissedEdits
@@ -31,6 +34,7 @@ from .._shipping._packages import Selection
 from .._state._values import Delivery, Value, total_size
 from .._worker import _pids
 from ._batching import BATCHES_PER_WORKER, BYTES_PER_SECOND, MAX_BYTES, Backlog, Group, TimedFuture, fail, target_seconds
+from ._copying import Copying
 from ._lane import RESULT_THREAD, Lane
 
 #: No further batch is put together while so much waits for its upload.
@@ -58,7 +62,7 @@ class Dispatcher:
         self._packages.set_nodes((transport.first_url, self._on, options.get("env"), environment.fields.get("here")))
         #: False if every batch must be stored: the user has asked for copies, or calls write files, whose order matters.
         self.allows_direct = options.get("copies") is None and output is None and not options.get("here")
-        self.printer = Printer()
+        self.printer, self.notices, self.copying = Printer(), Notices(), Copying()
         self._missed_edits = MissedEdits(environment.data_stamps, output.has_written if output else lambda _: False)
         #: Node selectors for jobs that had to move because their nodes cannot run calls. The key is `Lane.is_single`.
         self._selectors: dict[bool, dict[str, str]] = {}
@@ -67,6 +71,8 @@ class Dispatcher:
         self.lock = threading.RLock()
         #: An upload leaves out what the executor's other jobs have, so none of them may be deleted while this is held.
         self.uploading = threading.Lock()
+        #: For the requests that remove a job at its end.
+        self.parting = Patience()
         self._backlog = Backlog(environment.calls_per_process)
         self._lanes: list[Lane] = []
         #: The lanes that began before the interpreter was shipped. Their failures say nothing about the nodes any more.
@@ -84,6 +90,8 @@ class Dispatcher:
 
     def add(self, groups: list[Group]) -> None:
         check_process(self.process)
+        if threading.current_thread() is threading.main_thread():
+            self.notices.show()  # The program may never take the earlier results.
         with self.lock:
             if self.is_shut_down:
                 raise RuntimeError("cannot schedule new futures after shutdown")
@@ -102,7 +110,8 @@ class Dispatcher:
             self._backlog.add(groups)
         self._dispatch()
 
-    def shut_down(self, wait: bool, cancel_futures: bool = False) -> None:
+    def shut_down(self, wait: bool, cancel_futures: bool = False, waits_offline: bool = True) -> None:
+        """Without `waits_offline`, the unfinished calls are cancelled if the network is lost."""
         if self.process != os.getpid():
             return
         with self.lock:
@@ -114,7 +123,10 @@ class Dispatcher:
         try:
             # A future's callback would wait for itself.
             if wait and threading.current_thread().name != RESULT_THREAD:
-                self.has_finished.wait()
+                while not self.has_finished.wait(None if waits_offline else STEP_SECONDS):
+                    if self.transport.is_offline:
+                        self.terminate()
+                self.notices.show()
         except KeyboardInterrupt:
             if not self.is_terminated:
                 self.terminate()
@@ -125,6 +137,7 @@ class Dispatcher:
             return
         with self.lock:
             self.is_shut_down = self.is_terminated = True
+            self.parting.end(at_once=self.transport.is_offline)
             for lane in self._lanes:
                 lane.stop(CancelledError("the executor was terminated"))
         self.shut_down(wait=True, cancel_futures=True)
@@ -216,7 +229,7 @@ class Dispatcher:
     def _on_status(self, lane: Lane, job: Job, status: dict[str, Any]) -> None:
         if lane in self._outdated:
             return
-        self._left_out.learn(self.transport, job._path, status)
+        self._left_out.learn(job._transport, job._path, status)
         if not self._ship_interpreter(status) and not lane.is_single:
             self.workers = max(1, status["parallel"] - sum(node in self._left_out.reasons for node in leaf_nodes(status)))
             self._dispatch()
@@ -265,20 +278,26 @@ class Dispatcher:
             self._backlog.put_back(again)
             groups[:] = [group for group, _ in reversed(answered)]
             edits = self._missed_edits.notes(self._is_idle())
-        _outcomes.show(reply, result.node, self.printer, self._warned)
-        _outcomes.show_notes([*edits, *self._left_out.notes()], self._warned)
-        if self._output is None:
-            _outcomes.check_files(result.discarded, result.node, "pass out= to get them", self._warned, self._environment.is_unshipped)
-        else:
-            try:
-                _outcomes.show_notes(self._output.write(reply.files, reply.worker), self._warned)
-            except OSError as error:
-                return fail(groups[::-1], error)
+        try:
+            with self.notices.keeping():
+                self.copying.note_reply(answered, reply.news)
+                self._take_side_effects(reply, result, edits)
+        except OSError as error:
+            return fail(groups[::-1], error)
         for group, own in answered:
             if isinstance(group.receiver, TimedFuture):
                 group.receiver.cost = group.cost(own[0].seconds, len(own[0].payload))
             results = _outcomes.results(own, result.node, self.call_timeout, self._packages.remedy)
             groups.pop().receiver.deliver(group.first, results)
+
+    def _take_side_effects(self, reply: Reply, result: ShardResult, notes: list[str]) -> None:
+        """Shows what the calls have printed, warns, and writes their files."""
+        _outcomes.show(reply, result.node, self.printer, self._warned)
+        _outcomes.show_notes([*notes, *self._left_out.notes()], self._warned)
+        if self._output is None:
+            _outcomes.check_files(result.discarded, result.node, "pass out= to get them", self._warned, self._environment.is_unshipped)
+        else:
+            _outcomes.show_notes(self._output.write(reply.files, reply.worker), self._warned)
 
     def _match(self, lane: Lane, groups: list[Group], outcomes: list[Outcome]) -> tuple[list[tuple[Group, list[Outcome]]], list[Group]]:
         """Divides a batch into the calls that have ended, with their outcomes, and those that must be sent again."""
@@ -327,10 +346,10 @@ class Dispatcher:
     def _on_unfit(self, lane: Lane, groups: list[Group], result: ShardResult) -> None:
         """Handles a batch whose attempts were all on nodes that cannot run it: tries again, on another node if necessary."""
         assert lane.job
-        self._left_out.learn(self.transport, lane.job._path, status := lane.job.status())
+        self._left_out.learn(lane.job._transport, lane.job._path, status := lane.job.status())
         is_current = lane.options["nodeSelector"] == self._selectors.get(lane.is_single, self._on or None)
         if not self._ship_interpreter(status) and is_current and self._left_out.reasons.keys() >= set(leaf_nodes(status)):
-            selector = self._left_out.elsewhere(self.transport, self._on)
+            selector = self._left_out.elsewhere(lane.job._transport, self._on)
             with self.lock:
                 if selector is None:
                     self._left_out, self._selectors = LeftOut(), {}  # The next call tries all nodes again.

@@ -67,7 +67,7 @@ class Maps:
         fields = environment.fields | {"name": name, "keep": duration(keep), "leaf": MAP_LEAF}
         fields |= {"streamLeaf": True, "frames": True, "unordered": True}
         # Each node that cannot run the calls can cost a shard one attempt.
-        fields["retries"] = min(100, 2 + len(self._transport.call("GET", "/v1/members")["members"]))
+        fields["retries"] = min(100, 2 + len(self._transport.patient().call("GET", "/v1/members")["members"]))
         selection = environment.packages.selection()
         tree = environment.tree(code, selection, ())
         with (
@@ -76,10 +76,10 @@ class Maps:
         ):
             first = 0
             for frames in _requests(calls, shipped, options.get("call_timeout")):
-                self._transport.call("POST", f"{job._path}/shards", b"".join(frames), query={"first": first})
+                job._transport.call("POST", f"{job._path}/shards", b"".join(frames), query={"first": first})
                 first += len(frames)
-            self._transport.call("POST", f"{job._path}/shards", query={"first": first, "end": 1})
-        return job
+            job._transport.call("POST", f"{job._path}/shards", query={"first": first, "end": 1})
+        return Job(self._transport, job.id)
 
 
 def _pickled(function: PackedFunction, environment: Environment, items: Iterable[tuple[object, ...]]) -> Iterator[_Call]:

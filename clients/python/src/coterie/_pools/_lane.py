@@ -10,12 +10,13 @@ import contextlib
 import dataclasses
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from .._errors import CoterieError, JobFailed, log
 from .._files._archive import Content, Tree
-from .._jobs._job import Job, discard, job_path
+from .._jobs._feeding import KEEPALIVE_SECONDS, FedJob, discard, is_abandoned
+from .._jobs._job import Job, job_path
 from .._jobs._result_stream import ResultStream
 from .._protocol import DIRECTORY, FILES, FRAME, LEAF, STREAM_BYTES
 from .._replies._printing import RELAY_SECONDS
@@ -34,7 +35,8 @@ _Files = tuple[Tree, list[Layer]]
 MAX_SHARDS = 1_000_000
 _MAX_REQUESTS = 20_000
 RESULT_THREAD = "coterie-results"
-_KEEPALIVE_SECONDS = 10.0
+#: On a slow link, a larger request may take so long that the job needs keepalives beside it.
+_LONG_REQUEST_BYTES = 256 << 10
 _UPKEEP_SECONDS = 1.5
 #: How long a job may wait for nodes before the reason is logged.
 _QUIET_SECONDS = 5.0
@@ -51,9 +53,13 @@ def _fitting(frames: list[bytes], limit: int) -> int:
     return count
 
 
-def _is_client_gone(failure: Mapping[str, object]) -> bool:
-    """A cluster below feature level 4 records no cause, only a sentence that its releases cannot change any more."""
-    return failure["cause"] == "clientGone" if "cause" in failure else "client was gone" in str(failure["error"])
+def _resuming(job: FedJob, stream: ResultStream) -> Iterator[ShardResult | None]:
+    """The stream, which continues after the cluster has cancelled the job because this process was suspended or cut off."""
+    while True:
+        began = time.monotonic()
+        yield from stream
+        if not (is_abandoned(stream.end) and job.resume(began)):
+            return
 
 
 class Lane:
@@ -65,7 +71,7 @@ class Lane:
     def __init__(
         self, owner: Dispatcher, options: Mapping[str, object], files: Callable[[], _Files], delivery: Delivery, is_single: bool
     ) -> None:
-        self._owner, self._transport = owner, owner.transport
+        self._owner, self._transport = owner, owner.transport.patient()
         self.options, self.delivery, self.is_single = options, delivery, is_single
         #: The function that lists the job's files. It is dropped after use, which frees the values that it holds.
         self._files = [files]
@@ -85,7 +91,7 @@ class Lane:
         self._last_used = time.monotonic()
         self._is_stopped = False
         self._error: BaseException | None = None
-        self.job: Job | None = None
+        self.job: FedJob | None = None
         self._waiting_since: float | None = None
         self._logged: list[str] = []
         self._is_delivering = False
@@ -167,6 +173,9 @@ class Lane:
     def close(self) -> None:
         """Ends the job once its batches are answered."""
         self.is_open = False
+        if self._is_stopped or not self.is_busy:
+            # A request that creates the job gets time to finish, so that the job can be removed.
+            self._transport.patience.end(at_once=self.job is not None or self._transport.is_offline)
         self._changed.notify()
 
     def stop(self, error: BaseException | None) -> None:
@@ -190,12 +199,12 @@ class Lane:
             self.unanswered, self.loads, self.unsent_bytes = {}, {}, 0
         try:
             self._owner._on_unanswered(unanswered, self._error, self.is_single)
-            if self.job and not (isinstance(self._error, CoterieError) and self._error.code == "noCluster"):
+            is_unreachable = type(self._error) is CoterieError and self._error.code == "noCluster"
+            if self.job and not is_unreachable:
                 if self._owner.uploading.locked():
-                    with contextlib.suppress(CoterieError):
-                        self.job.cancel()
+                    discard(self.job, self._owner.parting, deletes=False)
                 with self._owner.uploading:
-                    discard(self.job)
+                    discard(self.job, self._owner.parting)
         finally:
             self._owner._on_end(self)
 
@@ -210,7 +219,7 @@ class Lane:
             options |= {"streamLeaf": True, "frames": True, "unordered": True}
         with self._owner.uploading, opening_with(self._transport, options, tree, layers) as job:
             if self.is_single:
-                self._transport.call("PUT", f"{job_path(job.id)}/input")
+                job._transport.call("PUT", f"{job_path(job.id)}/input")
         del tree, layers
         self.job, path, sent = job, job_path(job.id), 0
         self._has_opened.set()
@@ -219,18 +228,19 @@ class Lane:
             self._has_sent(self.unsent_bytes)
         while (frames := self._next_frames()) is not None:
             has_sent_direct = self._send_direct(path)
-            if has_ended or not frames and has_sent_direct and time.monotonic() - fed_at < _KEEPALIVE_SECONDS:
+            if has_ended or not frames and has_sent_direct and time.monotonic() - fed_at < KEEPALIVE_SECONDS:
                 continue
             fed_at = time.monotonic()
             try:
                 if frames:
-                    self._transport.call("POST", f"{path}/shards", b"".join(frames), query={"first": sent})
+                    with job.kept_alive() if sum(map(len, frames)) > _LONG_REQUEST_BYTES else contextlib.nullcontext():
+                        job._transport.call("POST", f"{path}/shards", b"".join(frames), query={"first": sent})
                     if not sent:
                         self._check_status(job)
                     sent += len(frames)
                     self._has_sent(sum(map(len, frames)))
                 else:
-                    self._transport.call("POST", f"{path}/keepalive")
+                    job._transport.call("POST", f"{path}/keepalive")
             except CoterieError as error:
                 if error.code != "conflict" or job.status()["state"] == "running":
                     raise
@@ -265,7 +275,7 @@ class Lane:
             return self._is_stopped or not self.is_open and not self.is_busy
 
         with self._changed:
-            timeout = min(_KEEPALIVE_SECONDS, self._owner.idle_timeout)
+            timeout = min(KEEPALIVE_SECONDS, self._owner.idle_timeout)
             self._changed.wait_for(lambda: self._outbox or self._direct_outbox or is_finished(), timeout)
             if not self.is_busy and time.monotonic() - self._last_used >= self._owner.idle_timeout:
                 self.is_open = False
@@ -299,7 +309,9 @@ class Lane:
             try:
                 has_reached_root = _direct.receive(self._transport, self.job._path, self)
             except Exception as error:  # An older cluster has no such route. Stored batches report every other problem.
-                return log.debug("coterie: job %s stores all further batches: %s", self.job.id, error)
+                if not (isinstance(error, CoterieError) and error.code == "conflict"):
+                    return log.debug("coterie: job %s stores all further batches: %s", self.job.id, error)
+                has_reached_root = False  # The job has ended, but may be resumed.
             pause = shortest if has_reached_root else min(2 * pause + shortest, longest)
 
     def _on_answer(self, number: int, result: ShardResult | None) -> None:
@@ -309,12 +321,12 @@ class Lane:
         with self._changed:
             self._store_instead(number)
 
-    def _read_results(self, job: Job) -> None:
+    def _read_results(self, job: FedJob) -> None:
         # The results are unpickled, so they must not be those of somebody else's job with the same name.
         stream = ResultStream(self._transport, job_path(job.id), only_mine=True)
         acknowledged, upkeep = 0, 0.0
         try:
-            for result in stream:
+            for result in _resuming(job, stream):
                 if result:
                     if not upkeep:
                         self._check_status(job)  # Whoever gets a result can rely on the number of workers.
@@ -332,9 +344,9 @@ class Lane:
                             self._transport.call("POST", f"{job_path(job.id)}/acknowledge", body, timeout=0)
                             acknowledged = stream.position
                     upkeep = time.monotonic() + _UPKEEP_SECONDS
-            # The cluster cancels the job while this process is suspended or cut off. Its calls are then sent again.
-            was_abandoned = any(map(_is_client_gone, stream.end["failures"]))
-            self.stop(None if was_abandoned else JobFailed(stream.end))
+            # The calls of an abandoned job that cannot be resumed go to a new one, unless a user has cancelled it meanwhile.
+            end = job.status() if is_abandoned(stream.end) else stream.end
+            self.stop(None if is_abandoned(end) else JobFailed(end))
         except BaseException as error:
             self.stop(error)
 

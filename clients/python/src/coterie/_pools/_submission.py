@@ -26,6 +26,7 @@ class Submission:
 
     def __init__(self, dispatcher: Dispatcher, timed: object, function: PackedFunction | Exception, receiver: Receiver) -> None:
         self._dispatcher, self._key, self._function, self._receiver = dispatcher, _cost_key(timed), function, receiver
+        self._timed = timed
         self._lock = threading.RLock()
         self._groups: list[Group] = []
         #: The last group, if the next call can join it.
@@ -38,13 +39,18 @@ class Submission:
         try:
             if isinstance(function := self._function, Exception):
                 raise function.with_traceback(None)
+            began = time.monotonic()
             arguments, definitions = function.call((args, kwargs))
             with self._lock:
                 if (group := self._open) and definitions is group.definitions and type(arguments) is bytes:
                     group.arguments.append(arguments)
                     size = len(arguments)
                 else:
-                    size = self._begin(Group(self._receiver, self._key, function.function, [arguments], definitions, first=self.count))
+                    group = Group(self._receiver, self._key, function.function, [arguments], definitions, first=self.count)
+                    size = self._begin(group)
+                    if group.values:
+                        carried = self._timed, *args, *kwargs.values()
+                        self._dispatcher.copying.note_call(group, function, carried, time.monotonic() - began)
                 self.count += 1
         except Exception as error:
             self.add_failure(error)

@@ -8,7 +8,6 @@ import os
 import pickle
 import re
 import sys
-import warnings
 from collections.abc import Callable, Iterable
 from typing import Any
 
@@ -16,6 +15,7 @@ from .._errors import JobWarning, RemoteError, RemoteTraceback, VersionWarning, 
 from .._files._distributions import installed
 from .._protocol import DIRECTORY, Kind, News, Outcome, Raised, Reply
 from . import _unshipped
+from ._notices import warn
 from ._printing import Printer
 
 _FRAME_WITHOUT_SOURCE = re.compile(r'^  File "(?P<file>.+\.py|<ipython.*>)", line (?P<line>\d+), in .*\n(?!    )', re.MULTILINE)
@@ -26,7 +26,7 @@ _REMEDIES = "if calls need them, repeat them in an initializer=, or make them at
 def _warn_once(key: str, message: str | None, warned: set[str]) -> None:
     if message and key not in warned:
         warned.add(key)
-        warnings.warn(message, JobWarning, stacklevel=1)
+        warn(JobWarning(message))
 
 
 def show(reply: Reply, node: str, printer: Printer, warned: set[str]) -> None:
@@ -41,7 +41,7 @@ def show(reply: Reply, node: str, printer: Printer, warned: set[str]) -> None:
     if lost := [name for name in reply.news.lost if f"{name} is lost" not in warned]:
         warned.update(f"{name} is lost" for name in lost)
         names = ", ".join(lost[:_NAMED_CHANGES] + ["…"] * (len(lost) > _NAMED_CHANGES))
-        warnings.warn(f"workers import your modules afresh, and lack the changes to {names}: {_REMEDIES}", JobWarning, stacklevel=1)
+        warn(JobWarning(f"workers import your modules afresh, and lack the changes to {names}: {_REMEDIES}"))
     show_notes(reply.news.notes, warned)
     _check_versions(reply.news, node, warned)
 
@@ -63,7 +63,7 @@ def _check_versions(news: News, node: str, warned: set[str]) -> None:
             warned.add(name)
             remedy = f"requirements=[{pins[name].pin!r}]" if name in pins else "requirements=, image= or workdir="
             message = f"{node} has {name} {theirs}, and this process has {ours}; if that matters, pass {remedy}"
-            warnings.warn(message, VersionWarning, stacklevel=1)
+            warn(VersionWarning(message))
 
 
 def check_files(discarded: str, node: str, remedy: str, warned: set[str], is_unshipped: Callable[[str], bool] = os.path.isfile) -> None:

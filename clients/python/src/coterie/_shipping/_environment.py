@@ -97,6 +97,7 @@ class Environment:
         self._start = self._start._replace(calls_per_process=calls_per_process, project=None if here else os.path.abspath(workdir or "."))
         self._script, self.calls_per_process = script, calls_per_process
         self._has_begun, self._follows_directory = False, options.get("here") is True
+        self._keepers: list[str] = []
         self._given = set(env)
         self._examined: tuple[int, int, Code | None] = 0, 0, None
         self._warned: set[str] = set()
@@ -227,7 +228,9 @@ class Environment:
             layers = [Layer(lambda: selection.tree() | client, f"{selection.stamp()} {stamps}", client)]
         # A durable job is kept itself.
         data, data_stamp = ({}, None) if self._start.is_durable else self._project.large_data(tree)
-        return layers + [Layer(lambda: data | client, data_stamp and f"{data_stamp} {stamps}", data | client)] * bool(data)
+        return layers + [
+            Layer(lambda: data | client, data_stamp and f"{data_stamp} {stamps}", data | client, keepers=self._keepers)
+        ] * bool(data)
 
     def tree(self, code: Code, selection: Selection, values: Iterable[Value]) -> Tree:
         """The files of a job that runs this version of the user's modules."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import threading
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -12,12 +11,12 @@ from .._connection._upload import Upload
 from .._errors import CoterieError, log
 from .._files import _local_cache
 from .._files._archive import Tree, pack
-from .._jobs._job import Job, discard, offer, opening
+from .._jobs._feeding import FedJob, discard, opening
+from .._jobs._job import Job
 from .._jobs._pieces import send
 
 #: The fields that a keeping job copies, so that a node finds the same cached setup for it.
 _SETUP_FIELDS = ("setup", "cacheSetup", "env", "image", "nodeSelector", "copies")
-_KEEPALIVE_SECONDS = 10.0
 _KEEPER_SECONDS = 10.0
 #: `FeatureLevel.fileLayers` in the nodes' table of levels.
 _LAYERS_LEVEL = 3
@@ -34,10 +33,12 @@ class Layer:
     paths: Container[str] = ()
     #: The archive's digest, once it is known.
     digest: str | None = None
+    #: The jobs that keep earlier versions of these files. All versions share the list, and a new one replaces them.
+    keepers: list[str] | None = None
 
 
 @contextlib.contextmanager
-def opening_with(transport: Transport, fields: Mapping[str, object], tree: Tree, layers: Sequence[Layer]) -> Iterator[Job]:
+def opening_with(transport: Transport, fields: Mapping[str, object], tree: Tree, layers: Sequence[Layer]) -> Iterator[FedJob]:
     """Like `opening`. The job gets the first layer. The files of the others stay in its own archive, whose upload finds their pieces."""
     if layers and not _takes_layers(transport):
         fields, tree, layers = {**fields, "cacheSetup": None}, layers[0].tree() | tree, []
@@ -46,7 +47,7 @@ def opening_with(transport: Transport, fields: Mapping[str, object], tree: Tree,
     own = {name: source for name, source in tree.items() if not (layers and name in layers[0].paths)}
     with opening(transport, fields, own) as job:
         for layer in layers[:1]:
-            is_new = _attach(transport, job, layer)
+            is_new = _attach(job, layer)
             # A node keeps a setup for each set of variables.
             setup = transport.first_url, layer.digest, fields["env"]
             if (is_new or fields["cacheSetup"] and not _local_cache.load(setup)) and _keep(transport, fields, layer, only_if_new=False):
@@ -56,43 +57,25 @@ def opening_with(transport: Transport, fields: Mapping[str, object], tree: Tree,
 
 def _takes_layers(transport: Transport) -> bool:
     try:
-        return bool(transport.call("GET", "/v1/version").get("usableFeatureLevel", 0) >= _LAYERS_LEVEL)
+        return bool(transport.patient().call("GET", "/v1/version").get("usableFeatureLevel", 0) >= _LAYERS_LEVEL)
     except CoterieError as error:
         if error.code != "notAllowed":
             raise
         return False
 
 
-@contextlib.contextmanager
-def _kept_alive(job: Job) -> Iterator[None]:
-    """Sends keepalives meanwhile. The cluster cancels a job whose client is silent for a minute, and packing can take longer."""
-
-    def repeat() -> None:
-        while not is_done.wait(_KEEPALIVE_SECONDS):
-            with contextlib.suppress(CoterieError, RuntimeError):  # The upload reports it.
-                job._transport.call("POST", f"{job._path}/keepalive")
-
-    is_done = threading.Event()
-    with contextlib.suppress(RuntimeError):  # No thread can start while the interpreter exits.
-        threading.Thread(target=repeat, name="coterie-keepalive", daemon=True).start()
-    try:
-        yield
-    finally:
-        is_done.set()
-
-
-def _attach(transport: Transport, job: Job, layer: Layer) -> bool:
+def _attach(job: FedJob, layer: Layer) -> bool:
     """Gives the job the layer's archive. Returns whether the cluster lacked it."""
     layer.digest = layer.digest or layer.stamp and _local_cache.load(layer.stamp)
-    if isinstance(layer.digest, str) and offer(transport, job, {"sha256": layer.digest, "layer": "1"}):
+    if isinstance(layer.digest, str) and job.offer({"sha256": layer.digest, "layer": "1"}):
         return False
-    with _kept_alive(job), pack(layer.tree()) as archive:
+    with pack(layer.tree()) as archive:
         upload = Upload(archive, is_archive=True)
         layer.digest = upload.sha256.hex()
         if layer.stamp:
             _local_cache.store(layer.stamp, layer.digest)
-        if is_new := not offer(transport, job, query := {"sha256": layer.digest, "layer": "1"}):
-            send(transport, job._path, "files", upload, query)
+        if is_new := not job.offer(query := {"sha256": layer.digest, "layer": "1"}):
+            send(job._transport, job._path, "files", upload, query)
     return is_new
 
 
@@ -104,13 +87,17 @@ def _keep(transport: Transport, fields: Mapping[str, object], layer: Layer, only
     own = {"leaf": "true files and packages for Python calls", "streamLeaf": True, "frames": True}
     try:
         with opening(transport, {name: fields.get(name) for name in _SETUP_FIELDS} | own, {}) as job:
-            if not _attach(transport, job, layer) and only_if_new:
+            if not _attach(job, layer) and only_if_new:
                 discard(job)
                 return False
-            transport.call("POST", f"{job._path}/shards", query={"first": 0, "end": 1})
+            job._transport.call("POST", f"{job._path}/shards", query={"first": 0, "end": 1})
             job._acknowledges = True
             job._acknowledge(job.wait(_KEEPER_SECONDS))
     except (CoterieError, TimeoutError) as error:
         log.info("coterie: the next job may have to upload or install its files and packages again: %s", error)
         return False
+    if layer.keepers is not None:
+        while layer.keepers:
+            discard(Job(transport, layer.keepers.pop()))
+        layer.keepers.append(job.id)
     return True

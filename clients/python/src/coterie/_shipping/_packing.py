@@ -12,6 +12,7 @@ import operator
 import pickle
 import random
 import sys
+import time
 import warnings
 from collections.abc import Callable, Container, Sequence
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
@@ -87,7 +88,8 @@ class Packer:
         self._paths |= pickler.paths
         return lambda: pickle.dumps((flatten(self.definitions(pickler.needs, is_initializer=True)), flatten(join(*parts))))
 
-    def definitions(self, needs: dict[_Need, object], is_initializer: bool = False) -> Part:
+    def definitions(self, needs: dict[_Need, object], is_initializer: bool = False, copied: dict[str, object] | None = None) -> Part:
+        """`copied` receives the globals that the pickle holds, by name."""
         if not needs:
             return b""
         roots = [
@@ -97,6 +99,9 @@ class Packer:
         pickler = _DefinitionPickler(self)
         parts = [pickler.refer_to(self._anchors), _NOTHING, _NOTHING, pickler.part(roots)]
         used = {need: value for need, value in (needs | pickler.used_globals).items() if not isinstance(value, _ATOMS)}
+        if copied is not None:
+            named = ((name, value) for (_, name), value in (needs | pickler.used_globals).items() if name)
+            copied.update((name, value) for name, value in named if id(value) not in self._watched)
         merged, chosen = self._find_shared(pickler, used)
         if merged or chosen:
             pickler = _DefinitionPickler(self)
@@ -146,14 +151,18 @@ class PackedFunction:
 
     def __init__(self, packer: Packer, function: Callable[..., object], sharing: Sharing = None) -> None:
         self._packer, self._pickler = packer, _CallPickler(packer, sharing=sharing)
+        self.is_of_library, began = sharing is not None, time.monotonic()
+        self.globals: dict[str, object] = {}
         self.function = self._pickler.part(function)
-        self.definitions = packer.definitions(self._pickler.needs)
+        self.definitions = packer.definitions(self._pickler.needs, copied=self.globals)
+        #: How long the pickling took.
+        self.seconds = time.monotonic() - began
         self._extended: dict[frozenset[_Need], Part] = {}
 
     def again(self) -> PackedFunction:
         """A copy for later calls. It forgets the definitions of arguments, whose classes may have changed since."""
         other = copy.copy(self)
-        other._extended = {}
+        other._extended, other.seconds = {}, 0.0
         return other
 
     def call(self, arguments: tuple[tuple[object, ...], dict[str, Any]]) -> tuple[Part, Part]:

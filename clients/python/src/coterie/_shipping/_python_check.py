@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from .._connection._transport import Transport
 from .._errors import CoterieError, log
 from .._files import _local_cache
-from .._jobs._job import discard, opening
+from .._jobs._feeding import discard, opening
 from .._protocol import DIRECTORY, INTERPRETER, NO_PYTHON
 
 _FIND_PYTHON = """\
@@ -52,8 +52,13 @@ def is_missing(transport: Transport, fields: Mapping[str, object]) -> bool:
     try:
         # With `parallel`, the job does not wait for a free core.
         with opening(transport, options | {"leaf": leaf, "index": 1, "parallel": 1}, {}) as job:
-            transport.call("PUT", f"{job._path}/input")
-            missing = "unfit" in job.result(_TIMEOUT_SECONDS)
+            job._transport.call("PUT", f"{job._path}/input")
+            try:
+                job.wait(_TIMEOUT_SECONDS)
+            except TimeoutError:
+                if job.status()["state"] == "running":  # Otherwise the time has gone by without a network.
+                    raise
+            missing = "unfit" in job.result()
             discard(job)
     except (CoterieError, TimeoutError) as error:
         log.info("coterie: cannot find out whether the nodes have this Python: %s", error)

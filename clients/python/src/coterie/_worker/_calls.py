@@ -140,6 +140,7 @@ class CallRunner:
         #: The pickles of the batch's previous callable, and that callable, if it is a global function.
         self._last_global: tuple[tuple[Received, Received], object] | None = None
         self._module_count = 0
+        self._load_seconds = self._copy_seconds = 0.0
         self._loop: int | None = None
         self._reported: set[str] = set()
         self._failure: bytes | None = None
@@ -178,12 +179,16 @@ class CallRunner:
         if (last := self._last_global) and last[0] == (definitions, function) and _is_global(last[1]):
             if type(arguments) is bytes and arguments.startswith(PLAIN_START):
                 return [last[1], pickle.loads(arguments)]
-        self._last_global = None
+        self._last_global, began = None, time.monotonic()
         if definitions and definitions is not self._definitions[0]:
             is_same = definitions == self._definitions[0]
             self._definitions = definitions, self._definitions[1] if is_same else self._values.join(definitions)
         _definitions.install(self._definitions[1] if definitions else b"")
+        installed, module_count = time.monotonic(), len(sys.modules)
         parts = load_parts(self._values.join(function, arguments), 2)
+        self._load_seconds += (now := time.monotonic()) - began
+        if len(sys.modules) == module_count:  # An import is not repeated.
+            self._copy_seconds += now - installed
         self._last_global = ((definitions, function), parts[0]) if _is_global(parts[0]) else None
         return parts
 
@@ -229,7 +234,8 @@ class CallRunner:
     def news(self) -> News:
         looks, removed = self._looks.take()
         news = News(notes=_definitions.notes.copy(), is_spent=not self._calls_left, looks=looks, removed=removed)
-        news = news._replace(lost=self._arrivals.take_lost())
+        news = news._replace(lost=self._arrivals.take_lost(), load_seconds=self._load_seconds, copy_seconds=self._copy_seconds)
+        self._load_seconds = self._copy_seconds = 0.0
         _definitions.notes.clear()
         if len(sys.modules) == self._module_count:
             return news
