@@ -91,6 +91,8 @@ def test_abandoned_jobs_continue_unless_a_user_cancels(cluster: coterie.Cluster,
 
     def upload(name: str, trigger: bytes, cancels: bool = False) -> None:
         link, linked = connect()
+        if name == "forgotten":  # As after ten minutes, the cluster cannot tell that a request is repeated.
+            vars(linked._transport._session)["key"] = contextlib.nullcontext
         link.trigger, text = trigger, "".join(f"{name} {n}\n" for n in range(2_000_000))
         job = threads.submit(linked.submit, "cat", input=text, lines=100_000, name=name, parallel=1)
         outage(link, name, cancels)
@@ -123,7 +125,7 @@ def test_abandoned_jobs_continue_unless_a_user_cancels(cluster: coterie.Cluster,
 
     cases = [threads.submit(durable_map), threads.submit(pool, False), threads.submit(pool, True)]
     cases += [threads.submit(upload, "created", b"HTTP/1.1 201"), threads.submit(upload, "partial", b"partial 150000")]
-    cases += [threads.submit(upload, "unwanted", b"unwanted 150000", True)]
+    cases += [threads.submit(upload, "unwanted", b"unwanted 150000", True), threads.submit(upload, "forgotten", b"HTTP/1.1 201")]
     assert [case.exception(3 * TIMEOUT) for case in cases] == [None] * len(cases)
 
 

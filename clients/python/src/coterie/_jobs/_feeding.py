@@ -120,7 +120,7 @@ def _create(transport: Transport, fields: Mapping[str, object]) -> Any:
 def _delete_if_empty(job: Job) -> bool:
     with contextlib.suppress(CoterieError):  # The caller reports the conflict.
         status = job.status()
-        if status.get("mine") and is_abandoned(status) and not status["shards"]["successful"]:
+        if status.get("mine") and is_abandoned(status) and not status.get("storedBytes") and not status["shards"]["total"]:
             job.delete()
             return True
     return False

@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 
+from .._connection._patience import GaveUp
 from .._errors import CoterieError, log
 from .._jobs._job import Job
 from .._jobs._log_stream import LogStream
@@ -20,8 +21,8 @@ def follow(job: Job, printer: Printer, is_slow: Callable[[], bool], has_ended: t
         try:
             if is_slow():
                 _read(job, printer, lambda: is_slow() and not has_ended.is_set())
-        except RuntimeError:
-            return  # The connection has been closed.
+        except (RuntimeError, GaveUp):
+            return  # The connection or the lane has been closed.
         except CoterieError as error:
             # The replies bring the output too.
             log.debug("coterie: cannot follow the output of job %s: %s", job.id, error)

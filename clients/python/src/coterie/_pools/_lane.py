@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
+from .._connection._patience import GaveUp
 from .._errors import CoterieError, JobFailed, log
 from .._files._archive import Content, Tree
 from .._jobs._feeding import KEEPALIVE_SECONDS, FedJob, discard, is_abandoned
@@ -308,6 +309,8 @@ class Lane:
         while self.job and not self._has_ended.wait(pause):
             try:
                 has_reached_root = _direct.receive(self._transport, self.job._path, self)
+            except GaveUp:
+                return
             except Exception as error:  # An older cluster has no such route. Stored batches report every other problem.
                 if not (isinstance(error, CoterieError) and error.code == "conflict"):
                     return log.debug("coterie: job %s stores all further batches: %s", self.job.id, error)
