@@ -101,7 +101,7 @@ def test_abandoned_jobs_continue_unless_a_user_cancels(cluster: coterie.Cluster,
 
     def durable_map() -> None:
         link, linked = connect()
-        link.trigger = b"&end=1"
+        link.trigger = b"first=3&end=1"
         job = threads.submit(linked.map, lambda _: time.time(), range(3), name="map", max_workers=1)
         outage(link, "map")
         returned = time.time()
