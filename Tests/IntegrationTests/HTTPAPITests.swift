@@ -43,6 +43,7 @@ extension Integration {
             "POST /v1/gathers": ("runner", "", #"{"leaf": "true", "open": true, "nodeSelector": {"no": "node"}}"#),
             "PUT /v1/gathers/{id}/files": ("", "", ""), "PUT /v1/gathers/{id}/input": ("", "", ""),
             "POST /v1/gathers/{id}/shards": ("", "?first=0", ""), "POST /v1/gathers/{id}/keepalive": ("", "", ""),
+            "POST /v1/gathers/{id}/resume": ("", "", ""),
             "POST /v1/gathers/{id}/known": ("", "", #"{"sha256": []}"#),
             "POST /v1/gathers/{id}/row-files": ("", "", ""), "PUT /v1/gathers/{id}/retry-files": ("", "", ""),
             "POST /v1/gathers/{id}/acknowledge": ("", "", #"{"position": 0, "run": 1}"#),

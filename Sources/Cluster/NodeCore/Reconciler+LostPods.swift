@@ -37,7 +37,7 @@ extension Reconciler {
             guard !pods.isEmpty, view.now - since >= timeout(with: view.membership.member(id), id, pods),
                 toldDown[id].map({ view.now - $0 >= Reconciler.repeatNews }) ?? true
             else { continue }
-            let spared = leased + spared(pods.filter { $0.spec.here == nil }, of: id, downSince: since, view)
+            let spared = leased + spared(pods.filter { !$0.spec.sharesDirectory }, of: id, downSince: since, view)
             guard spared.count < pods.count || spared.contains(where: \.isReady) else { continue }
             toldDown[id] = view.now
             news.append(.scheduling(spared.isEmpty ? .nodeDown(id) : .nodeSilent(id, sparing: spared.map(\.name))))
@@ -98,7 +98,7 @@ extension Reconciler {
         if seemsEnded, member?.state == .left || member?.address.isLoopback == true { return [] }
         var leasesOfJob: [String: LeafLeases] = [:]
         return pods.filter { pod in
-            guard pod.spec.here != nil, pod.canBeSpared, case .gather(let name) = pod.owner,
+            guard pod.spec.sharesDirectory, pod.canBeSpared, case .gather(let name) = pod.owner,
                 let job = view.scatter[name]
             else { return false }
             let leases: LeafLeases = leasesOfJob[name] ?? view.leafLeases(of: job)

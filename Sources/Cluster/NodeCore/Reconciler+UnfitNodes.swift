@@ -56,7 +56,7 @@ extension Reconciler {
                 busy(pods, view).filter { !isGraceOver || !isDetached && !isCutOffFromRoot($0, on: id, view) }.map(
                     \.uid))
             for pod in movable(pods.filter { !kept.contains($0.uid) }, view, using: &generator) {
-                if !isDetached, pod.mustBeSingle || pod.spec.here != nil {
+                if !isDetached, pod.mustBeSingle || pod.spec.sharesDirectory {
                     stopped.append(pod.name)
                 } else {
                     reports.append(pod.report(by: id, gone: true))
@@ -91,7 +91,7 @@ extension Reconciler {
 
     /// Whether the pod is a leaf that may still write into a shared directory.
     private func holdsLeafLease(_ pod: PodRecord, on id: NodeID, _ view: View) -> Bool {
-        guard pod.spec.here != nil, case .gather(let name) = pod.owner, let job = view.scatter[name] else {
+        guard pod.spec.sharesDirectory, case .gather(let name) = pod.owner, let job = view.scatter[name] else {
             return false
         }
         let leases: LeafLeases = view.leafLeases(of: job)

@@ -160,7 +160,7 @@ struct ReplicatedState: Sendable {
         case .lease(let lease): result = .lease(leases.apply(lease, index: index, now: milliseconds))
         case .scheduling(.createGather(let definition, _)) where hasPodsWithAccount(ofEarlierJob: definition.id):
             result = .scheduling(ReplicatedState.earlierPodsRemain(definition.id))
-        case .scatter(let command) where command.isCreation && hasPodsWithAccount(ofEarlierJob: command.id):
+        case .scatter(let command) where isKeptOutByEarlierPods(command):
             result = .scheduling(ReplicatedState.earlierPodsRemain(command.id))
         case .scheduling(let scheduling):
             result = .scheduling(
@@ -171,7 +171,8 @@ struct ReplicatedState: Sendable {
             do {
                 result = .scheduling(
                     scatter.apply(
-                        try command.preparedForCache(scheduling), index: index, now: milliseconds, level: level,
+                        try addingLoginEnvironment(to: command).preparedForCache(scheduling), index: index,
+                        now: milliseconds, level: level,
                         isNameTaken: isTaken, wallTime: queues.wallTime))
             } catch { result = .scheduling(.refused(error.code, error.message, hint: error.hint)) }
         case .credential(let credential):

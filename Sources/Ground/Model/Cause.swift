@@ -60,6 +60,10 @@ public struct Cause: Hashable, Sendable {
     public static let unreachable = Cause(name: "unreachable")
     /// No node answers, and the hint suggests starting a local cluster.
     public static let noNodeAnswers = Cause(name: "noNodeAnswers")
+    /// The client's connection to its node has broken.
+    public static let connectionLost: Cause = Cause(name: "connectionLost")
+    /// The client has waited for the network as long as it may.
+    public static let networkLost: Cause = Cause(name: "networkLost")
     public static let invalidGrid = Cause(name: "invalidGrid")
 }
 

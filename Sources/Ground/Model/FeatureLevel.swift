@@ -116,4 +116,8 @@ public enum FeatureLevel {
     public static let logStreams: Int = 6
     /// Only the first node hashes a new blob. The others check its CRC32C.
     public static let blobChecksums: Int = 6
+    /// A job that was cancelled because its client was gone can be resumed by that client.
+    public static let resumedJobs: Int = 6
+    /// The jobs of a cluster's owner can run with the `PATH` and the home directory of the owner's ssh login.
+    public static let loginEnvironment: Int = 6
 }

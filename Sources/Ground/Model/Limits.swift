@@ -1,5 +1,7 @@
 /// Limits that apply everywhere. Decoders and queues refuse anything larger before they reserve memory for it.
 public enum Limits {
+    /// How long a client with work under way waits for its network, and how long its job can be resumed.
+    public static let networkWait: TimeSpan = .seconds(3_600)
     /// Maximum size of a frame on a stream, without its header.
     public static let frameBytes = 16 << 20
     /// Maximum size of an encrypted datagram.

@@ -5,6 +5,7 @@ public struct SharedDirectory: Hashable, Sendable {
     public static let agentAccount: String = ""
     public static let pathBytes: Int = 1_024
 
+    /// Empty for a job with the login environment, which runs under the account but in a directory of its own.
     public var path: String
     /// The directory's identity as the client sees it; nil if the client cannot see the directory.
     public var identity: DirectoryIdentity?
@@ -17,6 +18,19 @@ public struct SharedDirectory: Hashable, Sendable {
     /// Whether a job can name this as its directory.
     public static func isValid(path: String) -> Bool {
         path.isAbsolutePath && path.utf8.count <= pathBytes && !path.utf8.contains { $0 == 0 || $0 == 10 }
+    }
+}
+
+extension PodSpec {
+    /// The variable that marks the pods of a job with the owner's login environment (`up --login-env`). Its value is a
+    /// checksum of the hosts' search paths, so that these count in cache keys.
+    public static let loginVariable: String = "COTERIE_LOGIN_ENV"
+
+    /// Whether the pod's commands run in a directory that the nodes share.
+    public var sharesDirectory: Bool { here?.path.isEmpty == false }
+
+    public var hasLoginEnvironment: Bool {
+        here != nil && containers.contains { $0.environment.contains { $0.name == PodSpec.loginVariable } }
     }
 }
 

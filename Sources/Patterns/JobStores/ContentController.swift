@@ -95,7 +95,7 @@ final class ContentController {
         let plan = ContentPlan(
             node: copies.node, jobs: view.jobs, stored: copies.disk.stored(of: scope), known: known, living: living,
             leaving: leaving,
-            members: view.members, scope: scope)
+            members: view.members, scope: scope, hasWaitingWrite: !copies.refused.isEmpty)
         last = (view.jobs, view.members, plan.unsettled)
         for key in scope ?? known.union(changed) {
             if view.jobs.job(withKey: key) == nil { known.remove(key) } else { known.insert(key) }

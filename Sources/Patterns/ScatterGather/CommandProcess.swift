@@ -135,7 +135,14 @@ final class CommandProcess {
     static let inherited: [String: String] = [
         "PATH": environmentVariable("PATH") ?? "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
         "HOME": environmentVariable("HOME"), "LANG": environmentVariable("LANG") ?? "C.UTF-8",
-    ].compactMapValues { $0 }.merging(ofTemplate) { $1 }
+    ].compactMapValues { $0 }.merging(ofLogin + ofTemplate) { $1 }
+
+    static let hasLoginEnvironment: Bool = environmentVariable(PodSpec.loginVariable) != nil
+
+    private static var ofLogin: [(String, String)] {
+        hasLoginEnvironment
+            ? ["USER", "LOGNAME"].compactMap { name in environmentVariable(name).map { (name, $0) } } : []
+    }
 
     private static var ofTemplate: [(String, String)] {
         guard environmentVariable("COTERIE_INHERIT_ENV") != nil else { return [] }

@@ -6,6 +6,7 @@ import Glibc
 import Model
 import NodeCore
 import Pods
+import ScatterJobs
 import Transport
 
 extension Agent {
@@ -15,17 +16,24 @@ extension Agent {
         return access(parent + "/made-by-up", F_OK) == 0 ? parent : nil
     }
 
-    func ownerAccess(ofPod name: String) -> OwnerAccess {
-        guard let job = core.scatterJob(ofPod: name), let hosted = hostedDirectory else { return OwnerAccess() }
-        guard core.isAdministrator(jobOwner: job.owner) else {
+    func ownerAccess(of pod: PodSpec) -> OwnerAccess {
+        let job: ScatterJob? = core.scatterJob(ofPod: pod.name)
+        let isOwners: Bool = job.map { core.isAdministrator(jobOwner: $0.owner) } ?? false
+        let hosted: String? = hostedDirectory
+        var access: OwnerAccess = OwnerAccess()
+        if pod.hasLoginEnvironment || isOwners && hosted != nil {
+            // `up` records the PATH of its ssh session, because an agent that starts with its host has another one.
+            let recorded: [UInt8]? = hosted.flatMap { try? readFile($0 + "/session-path", limit: 64 << 10) }
+            access = OwnerAccess(
+                sessionPath: recorded.map { String(decoding: $0, as: UTF8.self) } ?? environmentVariable("PATH") ?? "",
+                replacesUsualPath: pod.hasLoginEnvironment)
+        }
+        if hosted != nil, job != nil && !isOwners || pod.here == nil && core.hasLoginEnvironment {
             // ssh takes the home directory from the user database, and other programs from HOME.
             let listed: String? = getpwuid(geteuid()).map { String(cString: $0.pointee.pw_dir) }
-            return OwnerAccess(hidingKeysIn: [listed, environmentVariable("HOME")].compactMap { $0 })
+            access.hideKeys(in: [listed, environmentVariable("HOME")].compactMap { $0 })
         }
-        // `up` records the PATH of its ssh session, because an agent that starts with its host has another one.
-        let recorded: [UInt8]? = try? readFile(hosted + "/session-path", limit: 64 << 10)
-        return OwnerAccess(
-            sessionPath: recorded.map { String(decoding: $0, as: UTF8.self) } ?? environmentVariable("PATH") ?? "")
+        return access
     }
 
     /// What a login with this role can read on this node's host; nil if its code runs under no person's account.
@@ -36,7 +44,10 @@ extension Agent {
         guard options.sandbox != .none else {
             return "\(runs) read and change all files of that user, including ~/.ssh and the cluster's keys"
         }
-        let hidesKeys: Bool = hostedDirectory != nil && role == .runner
+        if role == .admin, core.hasLoginEnvironment {
+            return "\(runs) change the home directory of that user, so this login equals a shell on the hosts"
+        }
+        let hidesKeys: Bool = hostedDirectory != nil && (role == .runner || role != .admin && core.hasLoginEnvironment)
         return "\(runs) read every file that this user can, such as ~/.aws, ~/.netrc and the shell's history. "
             + (hidesKeys
                 ? "Only ~/.ssh and Coterie's own keys are hidden"

@@ -174,8 +174,13 @@ extension Agent {
             return .failure(CoterieError(.badInput, "credential-key needs the id of a credential"))
         }
         do {
+            // A renewal needs the record, which the list of credentials leaves out some time after its expiry.
+            let record: JSONValue? = core.credential(id).map {
+                ["id": .string(id.description), "name": .string($0.name), "allow": .strings($0.allow)]
+            }
             let document: JSONValue = [
                 "key": .string(try keys.keyring.credential(id).secretText), "seconds": JSONValue(seconds),
+                "record": record ?? .null,
             ]
             return .success(document.utf8)
         } catch {

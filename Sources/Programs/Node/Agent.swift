@@ -280,7 +280,7 @@ public final class Agent {
         pods.cronJob = { [weak self] in self?.core.cronJob(of: $0) }
         pods.runtime?.onLastUsage = { [weak self] in self?.recordLastUsage(of: $0) }
         pods.leads = { [weak self] in self?.core.leads($0) ?? false }
-        pods.runtime?.ownerAccess = { [weak self] in self?.ownerAccess(ofPod: $0) ?? OwnerAccess() }
+        pods.runtime?.ownerAccess = { [weak self] in self?.ownerAccess(of: $0) ?? OwnerAccess() }
         pods.startTurn = { [weak self] in self?.startTurn(of: $0) }
         pods.waivedLimits = { [weak self] in self?.waivedLimits(of: $0) ?? [] }
         wirePodNeeds()

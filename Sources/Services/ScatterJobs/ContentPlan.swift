@@ -60,9 +60,11 @@ public struct ContentPlan: Sendable {
     ///   - living: the nodes that are up, or have not been down for long.
     ///   - leaving: the nodes that give up their copies.
     ///   - scope: the keys of the jobs to examine, which must include every key in `stored`; nil for all jobs.
+    ///   - hasWaitingWrite: whether a write waits for room on this node.
     public init(
         node: NodeID, jobs: ScatterJobMachine, stored: [UInt64: [String: Stored]], known: Set<UInt64>,
-        living: Set<NodeID>, leaving: Set<NodeID> = [], members: Int, scope: Set<UInt64>? = nil
+        living: Set<NodeID>, leaving: Set<NodeID> = [], members: Int, scope: Set<UInt64>? = nil,
+        hasWaitingWrite: Bool = false
     ) {
         let stores = Stores(living: living, counting: living.subtracting(leaving), members: members)
         var unknown = stored
@@ -86,9 +88,11 @@ public struct ContentPlan: Sendable {
                 }
             }
             // Keep files that the record does not name yet, because a running job or a retry may still commit them.
+            let mayResume: Bool = job.retention.awaitsClient && !hasWaitingWrite
             let useless = files.filter { name, file in
                 !needed.contains(name)
-                    && (released.contains(name) || file.isOld && job.state.isTerminal || job.isAbandoned)
+                    && (released.contains(name)
+                        || !mayResume && (file.isOld && job.state.isTerminal || job.isAbandoned))
             }
             if !useless.isEmpty { removals.append((job.key, useless.keys.sorted())) }
             if fetches.count + repairs.count > planned || files.keys.contains(where: { !needed.contains($0) }) {

@@ -24,6 +24,9 @@ public struct JobRetention: TaggedRecord, Sendable {
     /// Some removable data has fewer copies than the job asked for, because too few nodes had room.
     public internal(set) var lacksCopies: Bool = false
 
+    /// The job was cancelled because its client was gone, and that client can still resume it.
+    var awaitsClient: Bool = false
+
     public static var absent: JobRetention { JobRetention() }
 
     public mutating func fields(_ field: inout FieldCoder) {
@@ -31,6 +34,7 @@ public struct JobRetention: TaggedRecord, Sendable {
         field(2, &usedAt)
         field(3, &hasFinalStage)
         field(4, &lacksCopies)
+        field(5, &awaitsClient)
     }
 }
 
@@ -66,6 +70,11 @@ extension ScatterJobMachine {
             isUsedUp(job)
             ? sparingReaders(job.blobs.filter { !$0.isReleased }, of: job)
             : releasableBlobs(of: job, for: request, level: FeatureLevel.clusterRoom)
+        // What a job needs in order to be resumed goes only when a write waits.
+        if job.retention.awaitsClient, tier == .spent {
+            let dispensable: Set<ContentDigest> = job.dispensableDigests
+            return all.filter { dispensable.contains($0.digest) }
+        }
         // The cache reuses single shards, so its results have a value also if some are gone.
         guard !all.isEmpty, tier < job.resultTier, job.spec.cache || !job.hasReleasedResults else { return all }
         let results: Set<ContentDigest> = Set(

@@ -32,7 +32,7 @@ extension LeafCensus {
         // No leaf runs elsewhere yet. A job that takes turns on the nodes' slots keeps its leaves here until one does.
         // A job with `--parallel` must not exceed its number of leaves, so its leaf ends first, provided that another
         // node has room.
-        return !job.sharesSlots && job.leaf.here == nil && others.contains { room.fits(job.requests, at: $0) }
+        return !job.sharesSlots && !job.leaf.sharesDirectory && others.contains { room.fits(job.requests, at: $0) }
     }
 
     /// The number of the job's leaves that are on nodes without a cordon.

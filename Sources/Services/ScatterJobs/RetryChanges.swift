@@ -42,7 +42,7 @@ extension RetryChanges {
             $1
         }
         // The root of a job with a shared directory needs that directory too, so it uses the same nodes as the leaves.
-        if root.here != nil { root.nodeSelector = nodeSelector }
+        if root.sharesDirectory { root.nodeSelector = nodeSelector }
         let fits: Bool = [root, leaf].allSatisfy {
             $0.nodeSelector.count <= PodLimits.labels && $0.encoded.count <= PodLimits.specBytes
         }

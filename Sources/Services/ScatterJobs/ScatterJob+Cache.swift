@@ -90,6 +90,7 @@ struct CacheRecipe: Equatable {
             ("--copy-files", differs(\.copyFiles)),
             ("--stream-leaf", differs { [$0.streamLeaf, $0.streamFrames, $0.streamTagged] }),
             ("the sharder", differs(\.sharder) || differs { [$0.shardsAreFiles, $0.shardsAreRows] }),
+            ("up --login-env or the hosts' PATH", pod.loginMark != other.pod.loginMark),
             ("the image", pod.allContainers.map(\.image) != other.pod.allContainers.map(\.image)),
         ]
         let named: [String] = variables.map { "the variable \($0)" } + options.filter(\.differs).map(\.name)
@@ -99,6 +100,10 @@ struct CacheRecipe: Equatable {
 }
 
 extension PodSpec {
+    fileprivate var loginMark: EnvironmentVariable? {
+        containers.first?.environment.first { $0.name == PodSpec.loginVariable }
+    }
+
     /// Whether the pod exposes a resource limit or request to its containers, through a variable or a file.
     fileprivate var showsResources: Bool {
         var sources: [EnvironmentVariable.Source] = allContainers.flatMap { $0.environment.map(\.value) }

@@ -5,9 +5,10 @@ import Wire
 
 extension ScatterJob {
     /// The time at which an ended job is removed, or a job with incomplete input is cancelled because its client is
-    /// silent.
+    /// silent, or can no longer be resumed.
     var deadline: UInt64? {
         if isDeleted { return nil }
+        if retention.awaitsClient { return endedAt + UInt64(clamping: Limits.networkWait.milliseconds) }
         if state.isTerminal { return endedAt + UInt64(clamping: spec.keep.milliseconds) }
         return isSubmitted ? nil : fedAt + UInt64(clamping: ScatterJobMachine.clientTimeout.milliseconds)
     }
@@ -25,6 +26,7 @@ extension ScatterJob {
             status.directShards = 0
             return .created([UInt64(epoch)])
         case .commit(let commit): return take(commit)
+        case .resume: return resume(now: now)
         case .finish(let epoch, let end):
             guard epoch == self.epoch else { return isFenced }
             let isWhole = inputEnded && done.covers(0..<shardCount)

@@ -285,6 +285,7 @@ public struct ScatterJobUpdate: TaggedRecord, Sendable {
     }
 
     public var key: UInt64 { job.key }
+    public var hasLostClient: Bool { job.hasLostClient }
     public var revision: Int { job.revision }
     public var segmentCount: Int { job.input.count }
     public var batchCount: Int { job.results.count }

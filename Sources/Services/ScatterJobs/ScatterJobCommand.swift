@@ -16,6 +16,8 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         case finish(epoch: Int, JobEnd)
         /// Runs an ended job's missing shards, and its merge, again.
         case retry(Retry)
+        /// From the client of a job that was cancelled because that client was gone: runs the job again.
+        case resume
         /// A client acknowledges the result up to `position`: see ``ScatterJob/delivered``. `run` is the job's
         /// ``ScatterJob/run`` (its number of retries) at the time when the client began to read.
         case deliver(position: Int, isWhole: Bool, run: Int)
@@ -196,6 +198,7 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
     public var neededLevel: Int {
         switch action {
         case .handOver, .release: FeatureLevel.clusterRoom
+        case .resume: FeatureLevel.resumedJobs
         case .create(let job) where job.retention != .absent: FeatureLevel.clusterRoom
         case .create(let job) where job.pipelineFields != .absent: FeatureLevel.wholePipelines
         case .feed(let feed) where !feed.inheritedHeader.isEmpty: FeatureLevel.wholePipelines
@@ -231,7 +234,7 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         switch action {
         case .create(let job) where job.rootPod != nil || job.leafPod != nil:
             [.pods] + [job.rootPod, job.leafPod].flatMap { $0?.claims ?? [] }
-        case .create, .feed, .claim, .commit, .finish, .deliver: [.gather(id, reports: true)]
+        case .create, .feed, .claim, .commit, .finish, .resume, .deliver: [.gather(id, reports: true)]
         case .retry: [.pods]
         case .rootFailed, .nodeEnded, .reclaim, .relocate, .handOver, .release: [.admin]
         }
@@ -260,6 +263,7 @@ extension ScatterJobCommand.Action: TaggedValue {
         case .nodeEnded(let node): put(20, node)
         case .handOver(let blobs, let node): put(21, blobs, node)
         case .release(let withResults): put(22, withResults)
+        case .resume: put(23)
         }
     }
 
@@ -282,6 +286,7 @@ extension ScatterJobCommand.Action: TaggedValue {
         case 20: self = .nodeEnded(try .init(reading: &reader))
         case 21: self = .handOver(try .init(reading: &reader), from: try .init(reading: &reader))
         case 22: self = .release(withResults: try .init(reading: &reader))
+        case 23: self = .resume
         default: throw .invalid(at: at, what: "command for a scatter job")
         }
     }

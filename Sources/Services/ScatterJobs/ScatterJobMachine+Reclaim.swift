@@ -32,6 +32,9 @@ extension ScatterJobMachine {
 
     mutating func release(_ digests: Set<ContentDigest>, of id: String) -> SchedulingResult {
         change(id) { job in
+            if job.retention.awaitsClient, !digests.isSubset(of: job.dispensableDigests) {
+                job.retention.awaitsClient = false
+            }
             job.changeBlobs { if digests.contains($0.digest) { $0.holders = [] } }
             return .done
         }
@@ -72,7 +75,7 @@ extension ScatterJob {
     /// record shows this only after it is fetched again in full.
     public var hasReleasedResults: Bool { results.contains { $0.blobs.contains(where: \.isReleased) } }
 
-    /// The job has ended without all its input, so it can never run again.
+    /// The job has ended without all its input, so no retry can run it again.
     var isAbandoned: Bool { state.isTerminal && !isSubmitted }
 
     /// The job can be retried, now or after a failure.
@@ -110,7 +113,7 @@ extension ScatterJob {
         return input.map(\.blob).filter { !$0.isReleased && !spent.contains($0.digest) }
     }
 
-    private var spentInput: [Blob] {
+    var spentInput: [Blob] {
         var spent: [Blob] = []
         var closing = 0
         // With a parameter grid, `step` consecutive shards read the same input, so the input is needed until all of

@@ -4,7 +4,7 @@
 //              feed, claim, commit
 //                  ┌───┐      finish, cancel, or its client is gone
 //     create ─▶ running ────────────────────────────────────────────▶ ended ──▶ deleted, or expired after `keep`
-//                  ▲──────────────────────── retry ─────────────────────┘
+//                  ▲──────────────────── retry, resume ─────────────────┘
 import Model
 import Scheduling
 import Wire
@@ -90,6 +90,7 @@ public struct ScatterJobMachine: Sendable {
         // everything. An empty feed is a keep-alive, which shows that sending takes long, so then the job fails at
         // once.
         case .feed(let feed): reviewChain(from: command.id, now: now, awaitsSubmission: feed != .absent)
+        case .resume: reviewChain(from: command.id, now: now)
         case .retry:
             noteReplacedSources(of: command.id)
             reviewChain(from: command.id, now: now)
@@ -107,6 +108,8 @@ public struct ScatterJobMachine: Sendable {
         switch command {
         case .createGather(let definition, _) where table[definition.id] != nil:
             return ScatterJobMachine.exists(definition.id)
+        case .cancelGather(let id) where table[id]?.retention.awaitsClient == true:
+            return change(id) { $0.giveUpClient(isCancelledByUser: true) }
         case .cancelGather(let id) where table[id] != nil: return finish(id, JobEnd(.cancelled), now: now)
         case .forgetGather(let id) where table[id]?.isDeleted == false:
             guard !running.contains(id) else {
@@ -127,6 +130,9 @@ public struct ScatterJobMachine: Sendable {
                     "the job's client was gone for \(ScatterJobMachine.clientTimeout) before it had sent all input"
                 let end = JobEnd(.cancelled, because: reason, cause: level >= FeatureLevel.causes ? .clientGone : nil)
                 _ = finish(id, end, now: now)
+                _ = table.edit(id) { $0.retention.awaitsClient = $0.hasLostClient && $0.rootPod != nil }
+            } else if table[id]?.retention.awaitsClient == true {
+                _ = change(id) { $0.giveUpClient(isCancelledByUser: false) }
             } else {
                 remove(id)
             }

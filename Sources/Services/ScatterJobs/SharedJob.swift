@@ -1,9 +1,10 @@
 // Jobs with the option `here`, which run in their submitter's directory on a file system that the nodes share.
 import Model
 import Scheduling
+import Wire
 
 extension ScatterJob {
-    /// The directory in which the job runs; nil unless the job has the option `here`.
+    /// Nil unless the job runs under an account: with the option `here`, or with the login environment.
     public var sharedDirectory: SharedDirectory? { leafPod?.here }
 
     /// Why a job with `here` cannot be created like this; nil if it can.
@@ -33,6 +34,25 @@ extension ScatterJob {
         }
         bind(&rootPod)
         bind(&leafPod)
+    }
+
+    /// Gives the job the login environment, and with it the access rules of `here`. A job with an image or a volume claim
+    /// stays as it is, because other people can change what those contain.
+    public mutating func useLoginEnvironment(_ checksum: String) {
+        var pods: [PodSpec] = [rootPod, leafPod].compactMap { $0 }
+        guard pods.count == 2, pods.allSatisfy(\.volumeClaims.isEmpty),
+            pods.flatMap(\.allContainers).allSatisfy({
+                ImageReference.isHost($0.image) && $0.environment.count < PodLimits.environment
+            })
+        else { return }
+        var mark: SharedDirectory = SharedDirectory(path: "", identity: nil)
+        mark.owner = owner
+        for index in pods.indices {
+            pods[index].here = pods[index].here ?? mark
+            pods[index].set(EnvironmentVariable(name: PodSpec.loginVariable, value: .literal(checksum)))
+        }
+        rootPod = pods[0]
+        leafPod = pods[1]
     }
 
     /// Chooses the node for the job's root. A root that needs the shared directory goes to a node on which one of the

@@ -8,4 +8,5 @@ extension AccessFacts {
     func hasJob(_ id: String, key: UInt64) -> Bool { true }
     func sharedDirectory(ofPod name: String) -> SharedDirectory? { nil }
     func sharedDirectory(ofJob id: String) -> SharedDirectory? { nil }
+    var hasLoginEnvironment: Bool { false }
 }

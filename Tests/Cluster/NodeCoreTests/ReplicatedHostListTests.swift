@@ -21,6 +21,7 @@ import Wire
         func hasJob(_ id: String, key: UInt64) -> Bool { false }
         func sharedDirectory(ofPod name: String) -> SharedDirectory? { nil }
         func sharedDirectory(ofJob id: String) -> SharedDirectory? { nil }
+        var hasLoginEnvironment: Bool { false }
     }
 
     @Test func onlyTheOwnerChangesTheList() {

@@ -33,6 +33,7 @@ private struct Facts: AccessFacts {
     func account(of credential: CredentialID) -> String? { [1: "alice", 2: "bob"][credential.number] }
     func hasJob(_ id: String, key: UInt64) -> Bool { key == 1 }
     func sharedDirectory(ofPod name: String) -> SharedDirectory? { name == "forged" ? nil : here }
+    var hasLoginEnvironment = false
     func sharedDirectory(ofJob id: String) -> SharedDirectory? { here }
 }
 
@@ -72,6 +73,7 @@ private struct Facts: AccessFacts {
 
     @Test func onlyTheSubmitterAndItsPodsSteerTheJob() {
         #expect(allowed(command(.retry(.absent))) == [alice])
+        #expect(allowed(command(.resume)) == [alice])
         for action in [ScatterJobCommand.Action.feed(.absent), .claim, .commit(.absent)] {
             #expect(allowed(command(action)) == [alice, .pod("leaf")])
         }

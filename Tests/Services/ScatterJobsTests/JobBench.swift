@@ -15,7 +15,11 @@ struct JobBench {
     var follower = ScatterJob.absent
     private var blobs: UInt64 = 0
 
-    init(_ sharder: ScatterGatherSpec.Sharder = .index(4), _ change: (inout ScatterJob) -> Void = { _ in }) {
+    init(
+        _ sharder: ScatterGatherSpec.Sharder = .index(4), level: Int = 3,
+        _ change: (inout ScatterJob) -> Void = { _ in }
+    ) {
+        self.level = level
         var seed = ScatterJob(id: "j", spec: ScatterGatherSpec(name: "j", leaf: "true", sharder: sharder))
         seed.key = 7
         seed.rootPod = PodSpec(

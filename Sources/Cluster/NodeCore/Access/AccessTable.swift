@@ -96,6 +96,8 @@ public protocol AccessFacts {
     /// The shared directory in which a pod or job runs. Nil unless the pod or job runs under its submitter's account.
     func sharedDirectory(ofPod name: String) -> SharedDirectory?
     func sharedDirectory(ofJob id: String) -> SharedDirectory?
+    /// Whether the cluster has the setting `up --login-env`.
+    var hasLoginEnvironment: Bool { get }
 }
 
 public enum Verdict: Hashable, Sendable {
@@ -138,6 +140,10 @@ public enum AccessTable {
         where authority != .operator && ReplicatedHostList.isChanged(by: command):
             return .refused(
                 CoterieError(.notAllowed, "only the cluster's owner changes its hosts", hint: "use coterie up --hosts"))
+        case (_, .command(.scatter(let command)))
+        where command.action == .resume
+            && facts.owner(ofJob: command.id).map({ $0 != authority.jobOwner(facts) }) == true:
+            return .refused(CoterieError(.notAllowed, "only its own client can resume gather \(command.id)"))
         case (.operator, .command), (.queuePort, .command(.queue)): return .allowed
         default: break
         }
@@ -159,6 +165,7 @@ public enum AccessTable {
         guard let claims = claims(of: authority, facts) else {
             return .refused(invalidCredential)
         }
+        if !claims.contains(.admin), let error = refusal(ofHostPathsIn: request, facts) { return .refused(error) }
         let missing = needed.filter { need in !claims.contains { $0.covers(need) } }
         if !missing.isEmpty, claims.contains(.jobs),
             let verdict = JobsPermission.verdict(on: request, needing: needed, by: authority, facts)

@@ -104,6 +104,7 @@ public struct AuditFact: Hashable, Sendable {
         switch command.action {
         case .create: ("gather.create", command.id, true)
         case .retry: ("gather.retry", command.id, true)
+        case .resume: ("gather.resume", command.id, true)
         case .finish: ("gather.finish", command.id, true)
         case .feed, .claim, .commit, .deliver, .rootFailed, .nodeEnded, .reclaim, .relocate, .handOver, .release:
             ("gather.report", command.id, false)

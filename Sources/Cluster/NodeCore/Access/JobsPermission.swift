@@ -30,11 +30,15 @@ extension NodeCore {
     public func jobOwner(_ authority: Authority) -> String { authority.jobOwner(state) }
 
     /// Whether the recorded owner of a job is an operator, or a credential with the permission `admin`.
-    public func isAdministrator(jobOwner owner: String) -> Bool {
+    public func isAdministrator(jobOwner owner: String) -> Bool { state.isAdministrator(jobOwner: owner) }
+}
+
+extension ReplicatedState {
+    func isAdministrator(jobOwner owner: String) -> Bool {
         guard let id = CredentialID(text: owner.suffix(16)), Authority.credential(id).jobOwner == owner else {
             return owner.isEmpty
         }
-        return state.claims(of: id)?.contains(.admin) ?? false
+        return claims(of: id)?.contains(.admin) ?? false
     }
 }
 
@@ -51,7 +55,7 @@ enum JobsPermission {
         case .command(.scatter(let command)):
             switch command.action {
             case .create(let job): return verdict(onPods: [job.rootPod, job.leafPod].compactMap { $0 }, of: command.id)
-            case .feed, .claim, .commit, .finish, .retry, .deliver: id = command.id
+            case .feed, .claim, .commit, .finish, .retry, .resume, .deliver: id = command.id
             case .rootFailed, .nodeEnded, .reclaim, .relocate, .handOver, .release: return nil
             }
         case .command(.scheduling(.cancelGather(let named))), .command(.scheduling(.forgetGather(let named))):

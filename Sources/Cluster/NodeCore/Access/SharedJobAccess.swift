@@ -1,6 +1,6 @@
 // Jobs with the option `here` run in a shared directory under their submitter's account, so whoever can control such a
 // job acts as that user. These rules come before all permissions: only the submitter and the job's own pods may change
-// such a job, or reach its pods.
+// such a job, or reach its pods. The same holds for jobs with the login environment, which can write to that user's home.
 import Model
 import Protocol
 import ScatterJobs
@@ -122,16 +122,23 @@ extension SharedDirectory {
     }
 }
 
-extension ScatterJobCommand {
-    var isCreation: Bool { if case .create = action { true } else { false } }
-}
-
 extension ReplicatedState {
     /// Whether pods of an earlier job with this id still run under its submitter's account. A new job must not take the
     /// id until they have ended: pods know their job only by its id, so they would run the new job's commands under the
     /// earlier user's account.
     func hasPodsWithAccount(ofEarlierJob id: String) -> Bool {
         scatter[id] == nil && scheduling.pods(ownedBy: .gather(id)).contains { $0.spec.here != nil }
+    }
+
+    /// Whether the command creates a job that must wait for such pods. Pods with the login environment need not hold up
+    /// their owner's next job that has it too.
+    func isKeptOutByEarlierPods(_ command: ScatterJobCommand) -> Bool {
+        guard case .create = command.action, hasPodsWithAccount(ofEarlierJob: command.id),
+            case .create(let job) = addingLoginEnvironment(to: command).action
+        else { return false }
+        return scheduling.pods(ownedBy: .gather(command.id)).contains {
+            $0.spec.sharesDirectory || $0.spec.here != job.sharedDirectory
+        }
     }
 
     static func earlierPodsRemain(_ id: String) -> SchedulingResult {

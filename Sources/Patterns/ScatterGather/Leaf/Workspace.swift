@@ -64,7 +64,8 @@ final class Workspace: @unchecked Sendable {
         tree = RestoredTree(
             work, originals: RawPath(originals), changes: isCopy ? nil : RawPath(NodeFiles.changes + name))
         tree.bytecode = PythonBytecode()
-        variables = NodeFiles.variables(below: top).merging(includingHome ? ["HOME": top + "/home"] : [:]) { $1 }
+        let setsHome: Bool = includingHome && !CommandProcess.hasLoginEnvironment
+        variables = NodeFiles.variables(below: top).merging(setsHome ? ["HOME": top + "/home"] : [:]) { $1 }
         times = ArrivalTimes(moved: files.movedTimes)
         watch = DirectoryWatch(work, roots: [])
         for path in [directory, originals, output] { try makeDirectory(path, mode: 0o755) }

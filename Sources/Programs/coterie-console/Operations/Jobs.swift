@@ -54,6 +54,19 @@ extension Operation {
             return .object([])
         },
         Operation(
+            method: "POST", path: "/v1/gathers/{id}/resume", summary: "Continue an open job that has lost its client",
+            body: nothing, response: nothing
+        ) { call in
+            try await call.withJob { handle in
+                guard handle.job.state.isTerminal else { return }
+                guard handle.job.hasLostClient else {
+                    throw CoterieError(.conflict, "gather \(handle.id) has ended (\(handle.job.state.rawValue))")
+                }
+                try await handle.send(.resume)
+            }
+            return .object([])
+        },
+        Operation(
             method: "POST", path: "/v1/gathers/{id}/acknowledge", summary: "Allow results to be removed",
             body: .json(
                 .object([
