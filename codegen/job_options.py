@@ -245,7 +245,7 @@ OPTIONS = [
     ),
     Option(
         "here", kinds.HERE, "A shared directory in which leaves, setup and merge run, under the submitter's account.", Field(125),
-        group="SubmissionFlags", cli=As(help="Run in the current directory, under your account, on the nodes that share it.", note="a switch"),
+        group="SubmissionFlags", cli=As(help="Run in this directory, under your account, on the nodes that share it.", note="the path is optional"),
         python=As(help="Run in this shared directory, or with True in the current one, under your account.", note="`True` or a path"),
     ),
     Option(

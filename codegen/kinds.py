@@ -25,6 +25,8 @@ class Kind:
     python: Form | None = None
     #: Further arguments of the flag's property wrapper, before and after its help.
     parsing: str = ""
+    #: The value of a flag that may be given without one.
+    bare: str = ""
     attributes: str = ""
     #: Replaces `attributes` where zero removes a limit, if the range does not say what is accepted.
     attributes_with_zero: str = ""
@@ -116,8 +118,8 @@ VARIABLES = replace(PAIRS, flag=Form("[String]", 'try parseVariables($, for: "@"
 AMOUNT = replace(COUNT, normalized="UInt64($)")
 #: An absolute path. The command line and Python take a switch for the current directory.
 HERE = replace(
-    TEXT, flag=Form("Bool", '$ ? absolutePath(".") : nil'), swift=Form("String?", "$.map(absolutePath)"),
-    python=Form("bool | StrPath", "directory($)"),
+    TEXT, flag=Form("String?", "$.map(absolutePath)"), swift=Form("String?", "$.map(absolutePath)"),
+    python=Form("bool | StrPath", "directory($)"), parsing=".next", bare=".", value_name="directory",
 )
 
 # Local kinds. Python passes these to `Cluster._submit` as they are.

@@ -215,6 +215,7 @@ def flag(option: Option) -> str:
     spellings = [f'.customLong("{alias[2:]}")' if alias.startswith("--") else f'.customShort("{alias[1]}")' for alias in option.aliases]
     arguments = [
         spellings and f"name: [{', '.join(spellings)}]",
+        kind.bare and f"defaultAsFlag: {quoted(kind.bare)}",
         kind.parsing and f"parsing: {kind.parsing}",
         f"help: {text}" if type == "Bool" else f'help: ArgumentHelp({text}, valueName: "{option.value_name or kind.value_name}")',
         kind.attributes.replace("#", bounds(option, CLI)),

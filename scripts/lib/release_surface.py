@@ -91,6 +91,9 @@ def command_tree(command: Any, parent: str = "") -> Iterator[str]:
 
 def commands(programs: Path, directory: Path) -> Iterator[str]:
     yield from command_tree(json.loads(Client(programs, directory).run("--experimental-dump-help"))["command"])
+    # An option whose value is optional is a flag too. Only the help text shows that.
+    for flag in re.findall(r"^  (--[a-z-]+) \[<", Client(programs, directory).run("scatter", "--help"), re.MULTILINE):
+        yield f"flag coterie scatter {flag}"
     usage = subprocess.check_output([programs / "coterie-console", "--help"], text=True, timeout=TIMEOUT)
     for flag in re.findall(r"--[a-z-]+", usage.split("\n\n")[0]):
         yield f"option coterie-console {flag}"

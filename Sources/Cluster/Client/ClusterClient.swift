@@ -68,6 +68,20 @@ public final class ClusterClient {
     /// answer in its place. Call it before the first request.
     public func stayWithGivenNodes() { book.isFixed = true }
 
+    /// Lets the requests of jobs that are under way wait for a lost network, instead of timing out. With `coversAll`, so
+    /// do all queries and commands without a deadline of their own. Has no effect on a client of a local socket.
+    package func waitForNetwork(_ wait: NetworkWait, coversAll: Bool, report: @escaping (String) -> Void) {
+        guard !book.endpoints.contains(where: \.isUnix) else { return }
+        engine.network = NetworkWatch(wait, coversAll: coversAll, of: engine, book: book, loop: loop, report: report)
+    }
+
+    package var hasLostNetwork: Bool { engine.network?.isLost ?? false }
+
+    /// When the client last waited for the network; zero if never, and nil if it does not wait for it.
+    package var lastOutage: MonotonicTime? { engine.network?.lastOutage }
+
+    package func renewKey(with renewal: KeyRenewal) { book.renewal = renewal }
+
     /// Closes all connections. Open requests fail with `interrupted`.
     public func close() {
         guard !isClosed else { return }
@@ -89,7 +103,14 @@ public final class ClusterClient {
     public func query(
         _ query: Query, deadline: TimeSpan? = nil, then: @escaping (Result<JSONValue, CoterieError>) -> Void
     ) -> PendingRequest {
-        engine.ask(.query(query.path), timeout: deadline ?? timeout) { then(ClusterClient.document($0)) }
+        let request: PendingRequest = engine.ask(.query(query.path), timeout: deadline ?? timeout) {
+            then(ClusterClient.document($0))
+        }
+        if let network = engine.network, deadline == nil {
+            let isOfJob: Bool = if case .scatterRecord = query { true } else { false }
+            if isOfJob || network.coversAll { network.cover(request) }
+        }
+        return request
     }
 
     /// Sends a command for the replicated state. `wait` is how long a reserve or acquire may wait; it is added to the
@@ -110,6 +131,11 @@ public final class ClusterClient {
             case .success: then(.failure(CoterieError(.failed, "an answer of the wrong kind")))
             case .failure(let error): then(.failure(error))
             }
+        }
+        if let network = engine.network, deadline == nil {
+            // A command that creates a job has no key yet.
+            let isOfJob: Bool = if case .scatter(let scatter) = command { scatter.key != 0 } else { false }
+            if isOfJob || network.coversAll { network.cover(request) }
         }
         if endsSessionWithNextCommand, case .command(_, let ticket) = request.kind {
             endsSessionWithNextCommand = false

@@ -105,7 +105,8 @@ final class ConnectionFinder {
             case .success(let connection):
                 book.worked(address)
                 finish(.success(connection))
-            case .failure(let failure):
+            case .failure(var failure):
+                if failure.isBlocked, book.hasAnswered { failure.isFinal = false }
                 round.append((address, failure))
                 // Look up the names now instead of at the end of the round: each attempt at a lost host takes seconds,
                 // and its name may already resolve to another address.
@@ -120,6 +121,10 @@ final class ConnectionFinder {
 
     private func endRound() {
         failures = round.map { ($0.address, $0.failure.error) }
+        book.isRefused =
+            round.contains { $0.failure.isFinal }
+            || NodeDialer.route?.reachesHosts ?? round.contains { $0.failure.isNobody }
+        renewKey()
         var delay = backOff.next()
         if case .until(let deadline) = searchLimit {
             // If every address has either refused this client or has no listener, give up. Report the refusal, because
@@ -138,6 +143,15 @@ final class ConnectionFinder {
             delay = min(delay, max(.milliseconds(1), deadline - loop.now))
         }
         timer.start(after: delay) { [weak self] in self?.beginRound() }
+    }
+
+    /// If a node has refused a key that can be renewed, that refusal is final only once the renewal has not helped.
+    private func renewKey() {
+        guard let renewal = book.renewal else { return }
+        for (index, (_, failure)) in round.enumerated() where failure.error.code == .notAllowed && !failure.isBlocked {
+            let verdict: CoterieError? = renewal.verdict(on: failure.error)
+            round[index].failure = OpenFailure(error: verdict ?? failure.error, isFinal: verdict != nil)
+        }
     }
 
     private func finish(_ result: Result<OpenConnection, CoterieError>) {

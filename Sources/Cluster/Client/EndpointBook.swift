@@ -21,6 +21,9 @@ final class EndpointBook {
     private var lookupError: CoterieError?
     /// Whether any node has ever answered. If so, the cluster exists and may become reachable again.
     private(set) var hasAnswered = false
+    /// Whether a host has refused the last round of connection attempts, which shows that the network works.
+    var isRefused: Bool = false
+    var renewal: KeyRenewal?
 
     init(_ endpoints: [SocketAddress], names: GivenAddresses? = nil, origin: String) {
         self.names = names?.hasNames == true ? names : nil
@@ -34,6 +37,8 @@ final class EndpointBook {
 
     func worked(_ address: SocketAddress) {
         hasAnswered = true
+        isRefused = false
+        renewal?.accepted()
         if let index = endpoints.firstIndex(of: address) { preferred = index }
     }
 

@@ -3,13 +3,19 @@ import EventLoop
 import Model
 import Transport
 
-package enum NodeDialer {
-    package typealias Dial = (SocketAddress, EventLoop, @escaping (Result<ByteStream, UVError>) -> Void) -> Void
+/// Another way to nodes than plain TCP.
+package protocol NodeRoute {
+    /// Must have a deadline of its own.
+    func connect(to address: SocketAddress, loop: EventLoop, then: @escaping (Result<ByteStream, UVError>) -> Void)
+    /// After the route has failed: whether it has reached a host. Nil if it has not failed.
+    var reachesHosts: Bool? { get }
+}
 
+package enum NodeDialer {
     /// Replaces plain TCP for all clients of this process, as the command line does for a cluster behind ssh. Set it
-    /// before the first client connects. It must have a deadline of its own.
+    /// before the first client connects.
     /// It has no lock, because it is written only once, before any client reads it.
-    nonisolated(unsafe) package static var route: Dial?
+    nonisolated(unsafe) package static var route: (any NodeRoute)?
 
     /// Connects without ``route``.
     package static func connectDirectly(
@@ -22,6 +28,6 @@ package enum NodeDialer {
         to address: SocketAddress, loop: EventLoop, then: @escaping (Result<ByteStream, UVError>) -> Void
     ) {
         guard let route, !address.isUnix else { return connectDirectly(to: address, loop: loop, then: then) }
-        route(address, loop, then)
+        route.connect(to: address, loop: loop, then: then)
     }
 }

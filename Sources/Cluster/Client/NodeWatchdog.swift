@@ -25,6 +25,8 @@ final class NodeWatchdog {
     var timeout: () -> TimeSpan? = { nil }
     /// Called with true when the node seems frozen, and with false if it then speaks again.
     var onSuspicion: ((Bool) -> Void)?
+    /// Called for any bytes from the node, before they are decoded.
+    var onBytes: (() -> Void)?
 
     init(loop: EventLoop, link: FrameLink) {
         self.loop = loop
@@ -56,6 +58,7 @@ final class NodeWatchdog {
     }
 
     private func heard() {
+        onBytes?()
         quietSince = loop.now
         guard isSuspected else { return }
         isSuspected = false

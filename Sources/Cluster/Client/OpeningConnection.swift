@@ -20,6 +20,8 @@ struct OpenFailure: Error {
     var isFinal = false
     /// Whether nothing listens at the address.
     var isNobody = false
+    /// Whether this machine has forbidden the connection, as the firewall of a VPN does while that is down.
+    var isBlocked: Bool = false
 }
 
 /// One attempt to connect to a node. Calls back once, and never after ``cancel()``.
@@ -64,7 +66,8 @@ final class OpeningConnection {
                     .failure(
                         OpenFailure(
                             error: CoterieError(denied ? .notAllowed : .unavailable, "\(error)"), isFinal: denied,
-                            isNobody: error.name == "ECONNREFUSED" || error.name == "ENOENT")))
+                            isNobody: error.name == "ECONNREFUSED" || error.name == "ENOENT",
+                            isBlocked: denied && !address.isUnix)))
             }
         }
     }

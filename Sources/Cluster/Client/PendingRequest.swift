@@ -42,6 +42,8 @@ public final class PendingRequest {
     var onMissed: ((String) -> Void)?
     /// Whether the task that waits for the answer was cancelled.
     var isAbandoned = false
+    /// See ``NetworkWatch``.
+    var waitsForNetwork: Bool = false
     private var then: ((Result<Answer, CoterieError>) -> Void)?
 
     init(
@@ -59,6 +61,8 @@ public final class PendingRequest {
     }
 
     var isOpen: Bool { then != nil }
+    func restartTimeout(at now: MonotonicTime) { deadline = max(deadline, now + timeout) }
+
     func forget() { then = nil }
 
     /// Calls the call-back. Only the first call has an effect.

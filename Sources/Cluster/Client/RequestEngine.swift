@@ -62,6 +62,9 @@ final class RequestEngine {
     private var pingTimeout = RequestEngine.pingTimeout
     /// The search for another node while the present one seems frozen.
     private var escape: ConnectionFinder?
+    /// When bytes last arrived that did not complete a frame; nil if the last ones did.
+    private var partArrivedAt: MonotonicTime?
+    var network: NetworkWatch?
 
     init(
         loop: EventLoop, book: EndpointBook, key: (any AccessKey)?, givesUpOnNobody: Bool,
@@ -192,6 +195,7 @@ final class RequestEngine {
         if case .searching(let finder) = state { finder.cancel() }
         state = .closed
         stopWatching()
+        network.take()?.close()
         link?.close()
         for timer in [deadlineTimer, retryTimer, silenceTimer, learnTimer] { timer.close() }
         let all = everyone
@@ -201,7 +205,7 @@ final class RequestEngine {
         for request in all { request.complete(.failure(RequestEngine.closedError)) }
     }
 
-    private var everyone: [PendingRequest] { (unsent + refused + inFlight.values).sorted { $0.number < $1.number } }
+    var everyone: [PendingRequest] { (unsent + refused + inFlight.values).sorted { $0.number < $1.number } }
 
     private func remove(_ request: PendingRequest) {
         if let channel = request.channel {
@@ -214,7 +218,7 @@ final class RequestEngine {
         if case .command(_, let ticket) = request.kind { sessions.close(ticket) }
     }
 
-    private func finish(_ request: PendingRequest, _ result: Result<PendingRequest.Answer, CoterieError>) {
+    func finish(_ request: PendingRequest, _ result: Result<PendingRequest.Answer, CoterieError>) {
         remove(request)
         request.complete(result)
     }
@@ -270,6 +274,12 @@ final class RequestEngine {
         let watchdog = NodeWatchdog(loop: loop, link: link)
         watchdog.timeout = { [weak self] in self?.nodeTimeout }
         watchdog.onSuspicion = { [weak self] in self?.suspect($0) }
+        watchdog.onBytes = { [weak self] in
+            guard let self else { return }
+            partArrivedAt = loop.now
+            network?.heard()
+        }
+        network?.heard()
         self.watchdog = watchdog
         if key != nil { learnTimer.start(after: RequestEngine.learnAfter) { [weak self] in self?.learn() } }
     }
@@ -295,6 +305,8 @@ final class RequestEngine {
         }
         if case .idle = state, !unsent.isEmpty { search() } else { send() }
     }
+
+    func reconnect() { if case .open(let link, _) = state { lost(link) } }
 
     // MARK: - Frozen nodes
 
@@ -406,6 +418,7 @@ final class RequestEngine {
     // MARK: - Answers
 
     private func received(_ frame: Frame) {
+        partArrivedAt = nil
         if frame.channel == NodeWatchdog.channel { watchdog?.pingAnswered() }
         guard let request = inFlight[frame.channel] else { return }
         switch FrameKind(rawValue: frame.kind) {
@@ -508,6 +521,10 @@ final class RequestEngine {
     private func expire() {
         deadlineArmed = .distantFuture
         let now = loop.now
+        // A renewal may wait for the user to answer ssh's prompts.
+        if book.renewal?.isUnderWay == true {
+            for request in everyone where !request.isAbandoned { request.restartTimeout(at: now) }
+        }
         for request in everyone where request.deadline <= now {
             sendCancel(request)
             finish(request, .failure(request.isAbandoned ? RequestEngine.cancelledError : timeoutError(request)))
@@ -545,6 +562,8 @@ final class RequestEngine {
         silenceArmed = false
         guard case .open(let link, _) = state else { return }
         let limit = loop.now - RequestEngine.silenceLimit
+        // A large answer takes long on a slow link.
+        if let partArrivedAt, partArrivedAt > limit { return watchSilence() }
         let isSilent = inFlight.values.contains { !$0.isWatch && max($0.sentAt, $0.waitUntil ?? .zero) < limit }
         if isSilent && !inFlight.values.contains(where: { $0.isAdmin || ($0.isWatch && $0.hasDelivered) }) {
             return lost(link)

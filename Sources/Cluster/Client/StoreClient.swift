@@ -137,6 +137,10 @@ public final class StoreClient {
                     ? .success(frame)
                     : .failure(
                         try CoterieError(payload: frame.payload, legacyCause: LegacyWording.cause(ofStoreError:)))
+                // On a user's slow link, a request waits behind the data of the others.
+                if client.lastOutage != nil {
+                    for channel in pending.keys { pending[channel]?.deadline = loop.now + timeout }
+                }
                 pending.removeValue(forKey: frame.channel)?.continuation.resume(returning: answer)
             }
         } catch {
@@ -155,7 +159,8 @@ public final class StoreClient {
     }
 
     private func broken(_ what: String) -> CoterieError {
-        CoterieError(.unavailable, "the connection to the \(streams.name) \(what)")
+        CoterieError(.unavailable, "the connection to the \(streams.name) \(what)").caused(
+            by: client.lastOutage == nil ? nil : .connectionLost)
     }
 
     /// Closes the stream and fails the open requests. The next request opens a new stream.

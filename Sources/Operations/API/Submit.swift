@@ -111,7 +111,7 @@ package struct ScatterSupport {
 }
 
 extension ClusterAPI {
-    /// How long a client of a job waits for a cluster that does not answer.
+    /// How long a client of a job waits for a cluster that is stopped or has no leader. See also ``NetworkWait``.
     private static let timeout = TimeSpan.seconds(120)
 
     func scatterSupport(for request: SubmitRequest) async throws(CoterieError) -> ScatterSupport {
@@ -212,6 +212,7 @@ extension ClusterAPI {
             handle.close()
             throw error
         }
+        handle.resumesJob = true
         handle.keepFeeding()
         let admission = LoopFuture(on: loop) { () throws(CoterieError) in try await requireRoom(handle) }
         handle.admission = admission

@@ -82,6 +82,7 @@ public actor Cluster {
             givesUpOnNobody: givesUpOnNobody)
         operations = Operations(loop: loop, client: client, timeout: timeout)
         client.expectCluster(named: place.cluster)
+        client.waitForNetwork(NetworkWait(), coversAll: false) { _ = writeAll(2, "coterie: \($0)\n".utf8) }
         place.keepCurrent(through: client)
         try loop.runOnNewThread()
     }

@@ -378,9 +378,14 @@ extension JobHandle {
     /// client is alive.
     public func keepFeeding() {
         loop.spawn { [self] in
-            repeat {
-                await loop.sleep(ScatterJobMachine.clientTimeout / 6)
-            } while (try? await send(.feed(.absent))) == .done
+            do throws(CoterieError) {
+                repeat {
+                    await loop.sleep(ScatterJobMachine.clientTimeout / 6)
+                } while try await send(.feed(.absent)) == .done
+            } catch {
+                // Uploads have no deadline of their own.
+                if error.cause == .networkLost || error.code == .deadline && resumesJob { close(error) }
+            }
         }
     }
 }

@@ -37,6 +37,9 @@ public final class JobHandle {
     /// Completes when the nodes have confirmed that they have room for this new job. Until then no input is committed,
     /// and no write is retried.
     package var admission: LoopFuture<Void>?
+    /// Set by the client that sends the job's input. If the job is cancelled while that client is away, the handle resumes
+    /// it, and shows the cancellation only if that is refused.
+    package var resumesJob: Bool = false
     /// Signalled when ``job`` has changed, or the handle has failed.
     public let changed = LoopCondition()
 
@@ -47,6 +50,8 @@ public final class JobHandle {
     private var failure: CoterieError?
     private let isStale = LoopCondition()
     private var announced = 0
+    /// Counts the beginnings and ends of attempts to resume the job, so that a command can tell whether it overlapped one.
+    private var resumptions: Int = 0
     /// Whether the node is older than feature level 3. Set when it refuses a request that needs that level.
     private(set) var hasOldNode = false
     /// Whether the cluster already had the last blob that this client asked about before uploading it.
@@ -94,15 +99,34 @@ public final class JobHandle {
             try checkOpen()
             do { return try await attempt() } catch {
                 try checkOpen()
-                guard error.isTransient else { throw error.code == .notFound ? deletionReason ?? error : error }
-                if let timeout, hasFailed, loop.now - began > timeout {
-                    throw CoterieError(.deadline, error.message, hint: error.hint)
+                // During a long outage, the cluster forgets which commands it has applied. A job's commands are safe to repeat.
+                let isForgotten: Bool = error.code == .outcomeUnknown && backend.lastOutage ?? .zero > began
+                guard error.isTransient && error.cause != .networkLost || isForgotten else {
+                    throw error.code == .notFound ? deletionReason ?? error : error
+                }
+                if let timeout, hasFailed, timeOnline(since: began) > timeout {
+                    throw CoterieError(.deadline, error.message, hint: error.hint).caused(
+                        by: error.cause == .noNodeAnswers ? error.cause : nil)
                 }
                 hasFailed = true
                 try await onFailure(error)
                 await loop.sleep(.milliseconds(100))
             }
         }
+    }
+
+    /// The time since `began`, or since the network has returned.
+    private func timeOnline(since began: MonotonicTime) -> TimeSpan {
+        loop.now - max(began, backend.lastOutage ?? began)
+    }
+
+    /// Whether a wait for this reason has become worth a ``blocker``. The client itself reports a lost network, and needs
+    /// some time to recognize it.
+    private func isWorthNoting(_ error: CoterieError, since began: MonotonicTime) -> Bool {
+        let mayBeOutage: Bool =
+            backend.lastOutage != nil
+            && (error.cause == .connectionLost || [.noCluster, .deadline].contains(error.code))
+        return timeOnline(since: began) > (mayBeOutage ? .seconds(30) : JobHandle.quietWait)
     }
 
     // MARK: - The record
@@ -121,15 +145,16 @@ public final class JobHandle {
     @discardableResult
     public func send(_ action: ScatterJobCommand.Action) async throws(CoterieError) -> SchedulingResult {
         if case .feed = action { try await admission?.value() }
+        let earlierResumptions: Int = resumptions
         let result = try await repeating(within: timeout) { () throws(CoterieError) in
             try await backend.command(ScatterJobCommand(id, key: job.key, action))
         }
         guard let error = result.error else { return result }
         // A job can fail before its input has arrived, and the refusal does not say why.
-        if case .feed = action, error.code == .conflict, let failure = try? await outline().end.failure {
-            throw CoterieError(.conflict, "\(error.message): \(failure.error)", hint: error.hint)
-        }
-        throw error
+        guard case .feed = action, error.code == .conflict, let latest = try? await outline() else { throw error }
+        if latest.end.state == .running, resumptions > earlierResumptions { return try await send(action) }
+        guard let failure = latest.end.failure else { throw error }
+        throw CoterieError(.conflict, "\(error.message): \(failure.error)", hint: error.hint)
     }
 
     /// Reads the job's record without its lists of input and results, which is cheap however large the job is. Does not
@@ -145,8 +170,23 @@ public final class JobHandle {
             try await backend.update(segments: segments, batches: batches)
         }
         guard job.key == 0 || update.key == job.key else { throw CoterieError(.notFound, "gather \(id) was deleted") }
+        if update.hasLostClient, resumesJob {
+            try await resume()
+            return try await self.update(segments: segments, batches: batches)
+        }
         clock = (update.now, loop.now)
         return update
+    }
+
+    private func resume() async throws(CoterieError) {
+        resumptions += 1
+        defer { resumptions += 1 }
+        do {
+            try await send(.resume)
+        } catch {
+            guard error.code == .conflict else { throw error }
+            resumesJob = false
+        }
     }
 
     /// Brings ``job`` up to date. It then has everything that was committed before the call.
@@ -201,7 +241,7 @@ public final class JobHandle {
     private func watchRecord() {
         var count: Int = 0
         backend.watchRecord { [weak self] update in
-            guard let self, update.key == job.key, !update.isPartial else { return false }
+            guard let self, update.key == job.key, !update.isPartial, !update.hasLostClient else { return false }
             // Ignore an older update, because the watching node may lag behind what a read has already returned.
             if update.revision > job.revision {
                 job = .absent
@@ -281,7 +321,7 @@ public final class JobHandle {
                 }
                 guard error.isTransient || error.code == .tooLarge else { throw error }
                 if error.code == .tooLarge { refusedAt = loop.now }
-                if loop.now - began > JobHandle.quietWait { note(error) }
+                if isWorthNoting(error, since: began) { note(error) }
                 if wasRunning, error.code == .tooLarge, loop.now - checked > .seconds(1) {
                     try await requireRunning()
                     checked = loop.now
@@ -379,7 +419,7 @@ public final class JobHandle {
                 try await checkStored { job in job.blobs.filter { $0.digest == blob.digest } }
                 located = loop.now
             }
-            hasWaited = loop.now - began > JobHandle.quietWait
+            hasWaited = isWorthNoting(error, since: began)
             if hasWaited { note(error) }
         }
     }

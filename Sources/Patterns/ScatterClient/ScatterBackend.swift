@@ -20,10 +20,14 @@ public protocol ScatterBackend: AnyObject {
     /// Calls `onUpdate` with the whole record soon after each change, until `onUpdate` returns false or the watch
     /// fails. Then calls `onEnd`.
     func watchRecord(_ onUpdate: @escaping (ScatterJobUpdate) -> Bool, onEnd: @escaping () -> Void)
+    /// When the client last waited for the network; zero if never, and nil if it does not wait for it.
+    var lastOutage: MonotonicTime? { get }
     func close()
 }
 
 extension ScatterBackend {
+    public var lastOutage: MonotonicTime? { nil }
+
     public func watchRecord(_ onUpdate: @escaping (ScatterJobUpdate) -> Bool, onEnd: @escaping () -> Void) { onEnd() }
 }
 
@@ -48,6 +52,8 @@ public final class ClusterBackend: ScatterBackend {
             timeout: .seconds(300))
         timer = LoopTimer(loop: loop)
     }
+
+    public var lastOutage: MonotonicTime? { client.lastOutage }
 
     public func command(_ command: ScatterJobCommand) async throws(CoterieError) -> SchedulingResult {
         let command: ScatterJobCommand = sendsCauses ? command : command.withoutCauses ?? command

@@ -20,6 +20,8 @@ package struct HostList: Equatable, Sendable {
         /// The flags of the node's agent.
         package var flags: [String] = []
         package var startsAtBoot: Bool = true
+        /// A checksum of the `PATH` of the owner's ssh session there.
+        package var path: String?
         package var revision: Int64 = 0
         package var isRemoved: Bool = false
         /// Only in a ``HostsRecord``: this machine has never found the node under the name `host`, which may therefore
@@ -39,6 +41,7 @@ package struct HostList: Equatable, Sendable {
                 isWorker: item["worker"] == true)
             id = item["id"]?.stringValue
             flags = item.texts("flags")
+            path = item["path"]?.stringValue
             startsAtBoot = item["autostart"] != false
             revision = min(item.int("revision"), Int64.max / 2)
             isRemoved = item["removed"] == true
@@ -51,6 +54,7 @@ package struct HostList: Equatable, Sendable {
                 "worker": .bool(isWorker), "id": JSONValue(id), "flags": .strings(flags),
                 "autostart": .bool(startsAtBoot), "revision": .int(revision),
             ])
+            members.text("path", unlessEmpty: path ?? "")
             members.flag("removed", isRemoved)
             members.flag("learned", isLearned)
             return .object(members)
@@ -75,6 +79,10 @@ package struct HostList: Equatable, Sendable {
     package let mark: String
     /// Sorted by id.
     package private(set) var entries: [Entry] = []
+    /// How often the setting `--login-env` was turned on or off. Of two copies, the higher number wins.
+    package private(set) var settingRevision: Int64 = 0
+
+    package var hasLoginEnvironment: Bool { !settingRevision.isMultiple(of: 2) }
 
     package init(cluster: String, mark: String) {
         self.cluster = cluster
@@ -83,6 +91,7 @@ package struct HostList: Equatable, Sendable {
 
     package init(_ document: JSONValue) throws(CoterieError) {
         self.init(cluster: document.string("cluster"), mark: document.string("mark"))
+        settingRevision = min(document.int("revision"), Int64.max / 2)
         for item in document.list("hosts") {
             let entry: Entry = try Entry(item)
             guard entry.id.flatMap({ NodeID(text: $0) }) != nil else {
@@ -93,8 +102,14 @@ package struct HostList: Equatable, Sendable {
     }
 
     package var document: JSONValue {
-        ["cluster": .string(cluster), "mark": .string(mark), "hosts": .array(entries.map(\.document))]
+        let plain: JSONValue = [
+            "cluster": .string(cluster), "mark": .string(mark), "hosts": .array(entries.map(\.document)),
+        ]
+        guard settingRevision > 0 else { return plain }
+        return plain.adding("revision", .int(settingRevision)).adding("loginEnv", .bool(hasLoginEnvironment))
     }
+
+    package mutating func setLoginEnvironment(_ isOn: Bool) { if isOn != hasLoginEnvironment { settingRevision += 1 } }
 
     package subscript(id: String?) -> Entry? { entries.first { $0.id == id } }
 
@@ -102,6 +117,7 @@ package struct HostList: Equatable, Sendable {
     package mutating func merge(_ other: HostList) {
         guard other.mark == mark else { return }
         for entry in other.entries { add(entry) }
+        settingRevision = max(settingRevision, other.settingRevision)
     }
 
     /// Stores the entry of a node, in a new revision if it has changed. Ignores an entry without an id.

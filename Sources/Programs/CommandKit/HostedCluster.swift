@@ -78,16 +78,4 @@ extension HostsRecord {
         if let login = try ClusterPlace.chosenLogin() { return try named(login.name) }
         return try HostedCluster.current()?.record()
     }
-
-    /// The error with a hint that names `up`, if it says that such a cluster does not answer or has no leader.
-    static func advising(_ error: CoterieError) -> CoterieError {
-        // These commands concern a cluster of their own choice.
-        let isElsewhere: Bool = ["up", "init", "join", "login", "agent"].contains(Invocation.options.rest.first ?? "")
-        guard error.code == .noLeader || error.cause == .noNodeAnswers, !isElsewhere,
-            let record = try? current()
-        else { return error }
-        var advised: CoterieError = error
-        advised.hint = error.code == .noLeader ? record.leaderAdvice : "start its nodes with: \(record.upCommand)"
-        return advised
-    }
 }

@@ -107,7 +107,13 @@ package struct HostsRecord: Sendable {
 
     /// The name for messages and commands.
     package var shownName: String { name.isEmpty ? cluster : name }
-    package var upCommand: String { "coterie up --detach --name \(shellQuoted(shownName))" }
+    package var upCommand: String { HostsRecord.upCommand(shownName) }
+    package var downCommand: String { "coterie down \(shellQuoted(shownName))" }
+
+    package static func upCommand(_ name: String) -> String { "coterie up --detach --name \(shellQuoted(name))" }
+
+    /// A command line that reaches this cluster, whichever is the current one.
+    package func command(_ words: String) -> String { "COTERIE_CLUSTER=\(shellQuoted(shownName)) coterie \(words)" }
 
     package var leaderAdvice: String {
         "start its nodes with: \(upCommand); if most of its voters are lost for good, recover with: \(upCommand) --lost HOST,…"

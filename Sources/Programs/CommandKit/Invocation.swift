@@ -42,7 +42,7 @@ package enum Invocation {
 
     /// Prints an error, with `--json` also as a document, and ends the process.
     package static func fail(_ error: CoterieError, code: Int32? = nil) -> Never {
-        let error: CoterieError = HostsRecord.advising(HostConfiguration.advising(error))
+        let error: CoterieError = ClusterHints.advising(HostConfiguration.advising(error))
         let line = "\(error)".split(separator: "\n").joined(separator: " ")
         writeError("coterie: \(line)")
         if options.json {
@@ -83,7 +83,7 @@ package enum Invocation {
     /// failed lookup of a host name gives an empty list instead of an error.
     package static func endpoints(mayBeUnknown: Bool = false) throws(CoterieError) -> ClusterPlace {
         let place: ClusterPlace = try findPlace(mayBeUnknown: mayBeUnknown)
-        if NodeDialer.route == nil, let route = RelayRoute(place.login) { NodeDialer.route = route.connect }
+        if NodeDialer.route == nil, let route = RelayRoute(place.login) { NodeDialer.route = route }
         return place
     }
 
@@ -133,9 +133,11 @@ package enum Invocation {
     }
 
     /// Like ``withClient(_:)``, but also passes the event loop. If `givesUpOnNobody` is false, the client keeps trying
-    /// while no node answers. Containers need that, because they may start before their node.
+    /// while no node answers. Containers need that, because they may start before their node. `waitsForNetwork` is for commands that
+    /// follow a job: see ``NetworkWait``.
     package static func withClientAndLoop(
-        givesUpOnNobody: Bool = true, _ body: @escaping @Sendable (ClusterClient, EventLoop) async throws -> Void
+        givesUpOnNobody: Bool = true, waitsForNetwork: Bool = false,
+        _ body: @escaping @Sendable (ClusterClient, EventLoop) async throws -> Void
     ) throws {
         let place = try endpoints(mayBeUnknown: !givesUpOnNobody)
         let addresses = place.addresses
@@ -160,7 +162,14 @@ package enum Invocation {
                 timeout: options.timeout,
                 givesUpOnNobody: givesUpOnNobody)
             client.expectCluster(named: place.cluster)
+            if let name = renewableLogin(at: place) {
+                client.renewKey(with: KeyRenewal(loop: loop) { await RelayRoute.renew(name, loop: loop) })
+            }
             place.keepCurrent(through: client)
+            if waitsForNetwork {
+                let wait: NetworkWait = options.timeoutGiven ? NetworkWait(limit: options.timeout) : NetworkWait()
+                client.waitForNetwork(wait, coversAll: true) { writeError("coterie: " + $0) }
+            }
             // Containers get no notice about a missing leader: they may wait long for their node, and nobody reads
             // their output.
             let notice = givesUpOnNobody ? LeaderNotice(client, loop: loop) : nil
@@ -172,11 +181,8 @@ package enum Invocation {
             do { try await body(client, loop) } catch {
                 await trace?.report()
                 if let login = place.login, var failure = error as? CoterieError, failure.code == .noCluster {
-                    if let sshFailure { failure.message += "; " + sshFailure.message }
-                    failure.hint =
-                        HostsRecord.names.contains(login.name)
-                        ? "start its nodes with: coterie up --detach --name \(shellQuoted(login.name))"
-                        : "check the network and the nodes of \(login.name), or switch with: coterie use NAME"
+                    if let ssh = RelayRoute.lastFailure { failure.message += "; " + ssh.message }
+                    failure.hint = ClusterHints.unanswered(login)
                     throw failure
                 }
                 throw error
@@ -216,6 +222,12 @@ package enum Invocation {
         other.expectCluster(named: try Invocation.endpoints().cluster)
         defer { other.close() }
         return try await ask(other)
+    }
+
+    /// The name of the cluster, if this command uses the login that `up --hosts` has made for it.
+    private static func renewableLogin(at place: ClusterPlace) -> String? {
+        if let login = RelayRoute(place.login)?.login { return keyFile == login.keyFile ? login.name : nil }
+        return (try? HostedCluster.current()).flatMap { $0.keyFile == keyFile ? $0.name : nil }
     }
 
     /// The key file from the options, or else that of the saved login which commands currently use.

@@ -9,13 +9,21 @@ import Model
 import NodeFiles
 import Wire
 
-package struct RelayRoute: Sendable {
+package struct RelayRoute: NodeRoute, Sendable {
     /// The relay's answer for an address that is not a port of its cluster.
     package static let foreignPort: Int32 = EACCES
     private static let probeTimeout: TimeSpan = .seconds(1)
     private static let answerTimeout: TimeSpan = .seconds(10)
 
+    /// Why this process could not start the relay when it last needed one. The code is `unavailable` if ssh has reached
+    /// no host. This and `preparation` have no lock, because only the command's event loop uses them.
+    nonisolated(unsafe) private(set) static var lastFailure: CoterieError?
+    /// All connection attempts wait for the same start of the relay.
+    nonisolated(unsafe) private static var preparation: LoopFuture<Void>?
+
     package let login: SavedLogin
+
+    package var reachesHosts: Bool? { RelayRoute.lastFailure.map { $0.code != .unavailable } }
 
     /// Nil unless `up --hosts` has made this login.
     package init?(_ login: SavedLogin?) {
@@ -53,13 +61,29 @@ package struct RelayRoute: Sendable {
     /// Starts the relay, unless it runs or a node answers directly. Returns why that has failed, with the code
     /// `notAllowed` if all hosts have refused the user.
     package func prepare(loop: EventLoop) async -> CoterieError? {
-        if isRelayRunning { return nil }
-        return await RelayRoute.anyAnswers(login.addresses, loop: loop) ? nil : await startRelay(loop: loop)
+        if RelayRoute.preparation?.isReady != false {
+            RelayRoute.preparation = LoopFuture(on: loop) {
+                let isReady: Bool = isRelayRunning ? true : await RelayRoute.anyAnswers(login.addresses, loop: loop)
+                RelayRoute.lastFailure = isReady ? nil : await startRelay(loop: loop)
+            }
+        }
+        try? await RelayRoute.preparation?.value()
+        return RelayRoute.lastFailure
     }
 
     /// Runs `coterie ssh-relay`, which starts the relay if the nodes or their consoles need it.
     package func startRelay(loop: EventLoop) async -> CoterieError? {
-        var options = ChildProcess.Options(capturing: AgentOptions.Programs.ownProgram, relayArguments)
+        await RelayRoute.run(relayArguments, loop: loop)
+    }
+
+    /// Renews the owner's login to this cluster. Returns why that has failed.
+    static func renew(_ name: String, loop: EventLoop) async -> CoterieError? {
+        writeError("coterie: renewing the login \(name)")
+        return await run(["ssh-relay", name, "--json", "--renew"], loop: loop)
+    }
+
+    private static func run(_ arguments: [String], loop: EventLoop) async -> CoterieError? {
+        var options = ChildProcess.Options(capturing: AgentOptions.Programs.ownProgram, arguments)
         options.parentDeathSignal = SIGTERM
         // The logins have their own deadlines, which allow for prompts.
         let outcome: ProgramOutcome = await ProgramRun.outcome(of: options, timeout: nil, loop: loop)
@@ -111,7 +135,10 @@ package struct RelayRoute: Sendable {
             stream.onBytes = nil
             stream.onEnd = nil
             stream.onClose = nil
-            if code == 0 { return then(.success(stream)) }
+            if code == 0 {
+                RelayRoute.lastFailure = nil
+                return then(.success(stream))
+            }
             stream.close()
             guard code == RelayRoute.foreignPort else { return then(.failure(UVError(errno: code))) }
             NodeDialer.connectDirectly(to: address, loop: loop, then: then)

@@ -134,6 +134,8 @@ struct DownCommand: ParsableCommand {
         if !others.isEmpty {
             writeError(
                 "coterie: still running: \(others.joined(separator: ", ")) (stop them with: coterie down --all)")
+        } else if let hint = ClusterHints.choice {
+            writeError("coterie: " + hint)
         }
     }
 

@@ -5,10 +5,12 @@ import Glibc
 import JobCommands
 import Manifests
 import Model
+import SSHHosts
 import Transport
 
 /// Each failure prints one line on stderr, and sets an exit code listed in docs/reference/cli.md.
 package func runCommandLine() -> Never {
+    SSHGuest.runIfLinked()
     signal(SIGPIPE, SIG_IGN)
     signal(SIGINT) { _ in _exit(130) }
     let arguments = Array(processArguments().dropFirst())

@@ -29,7 +29,7 @@ struct UpCommand: ParsableCommand {
             {"cluster":"ready","leader":…} once all agree.
 
             With --hosts it starts a node on each host through your ssh, copies the programs there, and logs this machine in. Run \
-            again, it restarts dead nodes, adds new hosts and renews the login. Such a cluster keeps its data and settings when \
+            again, it restarts dead nodes and adds new hosts. Such a cluster keeps its data and settings when \
             it stops, and its nodes start again with their hosts. On another machine, naming one of its hosts is enough.
 
             coterie up
@@ -52,7 +52,7 @@ struct UpCommand: ParsableCommand {
     var data: String?
     @Option(
         help:
-            "A YAML file with the keys name, nodes, hosts, workers, data, sandbox, cores, job-storage, shared-dir, cdi-dir, gpu, tag, http, http-users, queue, queue-users, log-level, log-format."
+            "A YAML file with the keys name, nodes, hosts, workers, data, sandbox, cores, job-storage, shared-dir, cdi-dir, gpu, tag, login-env, http, http-users, queue, queue-users, log-level, log-format."
     )
     var config: String?
     @Option(help: "How pods are isolated: auto, namespaces or none.") var sandbox: String?
@@ -64,6 +64,8 @@ struct UpCommand: ParsableCommand {
         inversion: .prefixedNo, help: "On hosts: whether nodes start again after a reboot (default: as before, or yes)."
     )
     var autostart: Bool?
+    @Flag(help: "On hosts: your jobs get the PATH and the writable home of your ssh login, from now on.")
+    var loginEnv: Bool = false
     @Option(help: ArgumentHelp("On hosts: a setting that returns to its default, such as cores.", valueName: "setting"))
     var unset: [String] = []
     @Option(
@@ -78,7 +80,7 @@ struct UpCommand: ParsableCommand {
         "name": .string, "nodes": .integer, "data": .string, "cluster": .string, "cores": .integer,
         "job-storage": .size,
         "sandbox": .choice(SandboxMode.allCases.map(\.rawValue)), "tag": .strings,
-        "hosts": .strings, "workers": .strings,
+        "hosts": .strings, "workers": .strings, "login-env": .choice(["on", "off"]),
         "http": .choice(["on", "off"]), "http-users": .choice(["owner", "local"]), "queue": .choice(["on", "off"]),
         "queue-users": .choice(["owner", "any"]),
         "log-level": .choice(LogLevel.allCases.map(\.rawValue)),
@@ -124,7 +126,12 @@ struct UpCommand: ParsableCommand {
         // login`.
         if let chosen = ChosenCluster.name {
             try ChosenCluster.choose(nil)
-            if chosen != plan.name { writeError("coterie: commands now reach \(plan.name) instead of \(chosen)") }
+            let back: String =
+                HostsRecord.names.contains(chosen)
+                ? ", and jobs run on this machine (for your hosts, run: \(HostsRecord.upCommand(chosen)))" : ""
+            if chosen != plan.name {
+                writeError("coterie: commands now reach \(plan.name) instead of \(chosen)\(back)")
+            }
         }
         if environment("COTERIE_ADDRESS") != nil {
             writeError("coterie: COTERIE_ADDRESS decides which cluster commands reach; unset it to use \(plan.name)")
@@ -141,12 +148,14 @@ struct UpCommand: ParsableCommand {
         let members: [SSHHost] = try list("hosts", hosts)
         let workers: [SSHHost] = try list("workers", self.workers)
         let all: [SSHHost] = members + workers
+        let configured: Bool? = settings.text("login-env", flag: nil, variable: nil).map { $0.value == "on" }
+        let loginEnvironment: Bool? = loginEnv ? true : unset.contains("login-env") ? false : configured
         let isLocal: Bool = wish.nodes != nil || ClusterRegistry.read().contains { $0.name == wish.name }
         let isHosted: Bool = !isLocal && wish.name.flatMap(HostedCluster.named) != nil
         guard !all.isEmpty || HostsRecord.names.contains(wish.name ?? "") || isHosted else {
-            guard autostart == nil, unset.isEmpty, lost.isEmpty else {
+            guard autostart == nil, loginEnvironment == nil, unset.isEmpty, lost.isEmpty else {
                 throw CoterieError(
-                    .badInput, "--autostart, --unset and --lost are for a cluster on hosts",
+                    .badInput, "--autostart, --login-env, --unset and --lost are for a cluster on hosts",
                     hint: "name it with --name, or one of its hosts with --hosts")
             }
             return nil
@@ -167,6 +176,7 @@ struct UpCommand: ParsableCommand {
         }
         return HostsUp.Wish(
             name: name, hosts: members, workers: workers, lost: try lost.flatMap(SSHHost.list), data: wish.data,
-            flags: try AgentFlags(setting: wish.flags, unsetting: unset), autostart: autostart, detach: detach)
+            flags: try AgentFlags(setting: wish.flags, unsetting: unset), autostart: autostart,
+            loginEnvironment: loginEnvironment, detach: detach)
     }
 }

@@ -89,6 +89,10 @@ private func follow(_ id: String, _ client: ClusterClient, _ loop: EventLoop, on
     let path: Query = .gather(id)
     var last = try await client.query(path)
     onChange(last)
+    // A watch may be silent for long, so only a request shows that the network is lost.
+    let heartbeat = LoopTimer(loop: loop)
+    defer { heartbeat.close() }
+    heartbeat.start(every: .seconds(3)) { if !client.hasWaited(.zero) { client.query(.version) { _ in } } }
     while !GatherText.isOver(last) {
         let end: CoterieError? = await withCheckedContinuation {
             (continuation: CheckedContinuation<CoterieError?, Never>) in
@@ -138,7 +142,7 @@ package struct GatherWatch: ParsableCommand {
 
     package func run() throws {
         let id = id
-        try Invocation.withClientAndLoop { client, loop in
+        try Invocation.withClientAndLoop(waitsForNetwork: true) { client, loop in
             _ = try await follow(id, client, loop) { Invocation.showItem($0, human: GatherText.line) }
         }
     }
@@ -157,7 +161,7 @@ package struct GatherWait: ParsableCommand {
 
     package func run() throws {
         let id = id
-        try Invocation.withClientAndLoop { client, loop in
+        try Invocation.withClientAndLoop(waitsForNetwork: true) { client, loop in
             let pipeline = PipelineWatch(of: id, client: client, loop: loop) {
                 if !Invocation.options.json { writeError("coterie: " + $0) }
             }

@@ -53,7 +53,7 @@ package struct GatherRetry: ParsableCommand {
         let command = UnsafeTransfer(self)
         let changes = try settings.changes()
         let tree = try shipped.list()
-        try Invocation.withClientAndLoop { client, loop in
+        try Invocation.withClientAndLoop(waitsForNetwork: true) { client, loop in
             let command = command.value
             let api = ClusterAPI(client, loop)
             var display = try JobDisplay(command.output, client: client, loop: loop)
@@ -94,7 +94,7 @@ package struct GatherAttach: ParsableCommand {
     package func run() throws {
         let id = id
         let output = UnsafeTransfer(output)
-        try Invocation.withClientAndLoop { client, loop in
+        try Invocation.withClientAndLoop(waitsForNetwork: true) { client, loop in
             var display = try JobDisplay(output.value, client: client, loop: loop)
             display.resumes = true
             try await JobRun(display).show(ClusterAPI(client, loop).storedJob(id))
@@ -140,7 +140,9 @@ package struct GatherResult: ParsableCommand {
 
     package func run() throws {
         let command = UnsafeTransfer(self)
-        try Invocation.withClientAndLoop { client, loop in try await command.value.run(client, loop) }
+        try Invocation.withClientAndLoop(waitsForNetwork: true) { client, loop in
+            try await command.value.run(client, loop)
+        }
     }
 
     private func run(_ client: ClusterClient, _ loop: EventLoop) async throws {
@@ -235,7 +237,7 @@ package struct GatherShards: ParsableCommand {
         let id = id
         let failed = failed
         let running = running
-        try Invocation.withClientAndLoop { client, loop in
+        try Invocation.withClientAndLoop(waitsForNetwork: true) { client, loop in
             let api = ClusterAPI(client, loop)
             let handle = try await api.storedJob(id)
             defer { handle.close() }

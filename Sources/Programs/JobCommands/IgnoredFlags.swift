@@ -41,6 +41,7 @@ extension ScatterCommand {
         while let word = rest.popFirst() {
             let option = String(word.prefix { $0 != "=" })
             guard options.contains(option) else { continue }
+            if word == "--here", rest.first?.hasPrefix("-") != false { continue }
             let value: String = word == option ? rest.popFirst() ?? "" : String(word.dropFirst(option.count + 1))
             values[option, default: []].insert(value)
         }

@@ -217,8 +217,12 @@ final class JobRun {
 
     private func end(_ handle: JobHandle, code: Int32, cancels: Bool, isQuiet: Bool) async -> Never {
         isEnding = true
-        LoopTimer(loop: loop).start(after: .seconds(5)) { [self] in
-            if cancels { say("the cluster did not confirm that the job is cancelled") }
+        LoopTimer(loop: loop).start(after: display.client.hasLostNetwork ? .milliseconds(200) : .seconds(5)) { [self] in
+            if cancels {
+                say(
+                    "the cluster did not confirm that the job is cancelled (repeat that with: coterie gather cancel \(handle.id))"
+                )
+            }
             Invocation.end(code)
         }
         var progress = handle.job.progress(now: handle.logTime)

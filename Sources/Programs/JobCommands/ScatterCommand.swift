@@ -68,7 +68,8 @@ package struct ScatterCommand: ParsableCommand {
         let command = UnsafeTransfer(self)
         // In a pod, keep trying to connect. On Kubernetes, jobs are submitted to a pool (a long-running root with its
         // leaves), and this pod may start before the pool.
-        try Invocation.withClientAndLoop(givesUpOnNobody: environment("COTERIE_POD") == nil) { client, loop in
+        try Invocation.withClientAndLoop(givesUpOnNobody: environment("COTERIE_POD") == nil, waitsForNetwork: true) {
+            client, loop in
             try await command.value.submit(spec, input, files, template, client, loop)
         }
         if submission.detach { Invocation.show(["id": .string(id)]) { _ in id + "\n" } }
@@ -106,6 +107,8 @@ package struct ScatterCommand: ParsableCommand {
             writeWarning($0)
         }
         let keepsCopy = support.isPool && !plan.isRegularFile
+        // A directory with an absolute name need not be the one that this machine has there.
+        if submission.here?.hasPrefix("/") == true { request.directoryIdentity = nil }
         (request.input, request.files) = (try plan.open(spec, begun: begun, keepsCopy: keepsCopy, on: loop), files)
         request.leavesSharderOpen = plan.sharder == nil
         // A pool may need the job again, with the same shards.

@@ -110,11 +110,14 @@ extension AccessToken {
         let members: JSONValue
         do { members = try await client.query(.members) } catch {
             let isRefused = error.code == .notAllowed
+            let tunnel: String? = addresses.first { kind == .login && !$0.isLoopback }.map {
+                "; if only ssh reaches it, keep this running: \(ClusterHints.tunnel(to: $0)), and log in with --address 127.0.0.1:\($0.port)"
+            }
             throw CoterieError(
                 error.code, isRefused ? "the token is refused: \(error.message)" : error.message,
                 hint: isRefused
                     ? "get a new one on a member with: coterie token " + kind.rawValue
-                    : "check that the node runs, and that its port is open for TCP and UDP")
+                    : "check that the node runs, and that its port is open for TCP and UDP" + (tunnel ?? ""))
         }
         let order = redemption.adding("name", JSONValue(name))
         return (try await tokenRequest(order, client, loop), members.list("members"))

@@ -38,16 +38,20 @@ struct Autostart {
             && (!node.usualPaths.isEmpty || node.directory.hasSuffix("@" + hostName()))
     }
 
-    func install() async throws(CoterieError) -> Means {
+    /// - Parameter cluster: the user's name for the cluster, for hints.
+    func install(cluster: String) async throws(CoterieError) -> Means {
         func refusal(_ why: String, hint: String) -> CoterieError {
             CoterieError(.failed, "its node will not start after a reboot: \(why)", hint: hint)
         }
         guard let id = node.id, realPath(node.program) != nil else {
-            throw refusal("an earlier release has started it", hint: "run coterie down, and then this command")
+            throw refusal(
+                "an earlier release has started it", hint: "run coterie down \(cluster), and then this command")
         }
         // cron, systemd and the shell each give some of these characters a meaning, even within quotes.
         guard !node.directory.contains(where: { "%$\\\"'!".contains($0) || $0.isNewline }) else {
-            throw refusal("\(node.directory) has a special character", hint: "after a reboot, run coterie up")
+            throw refusal(
+                "\(node.directory) has a special character",
+                hint: "after a reboot, run: \(HostsRecord.upCommand(cluster))")
         }
         if let earlier = Autostart.installed(in: node), earlier.id != id { try await remove() }
         var reasons: [String] = []
@@ -59,7 +63,9 @@ struct Autostart {
         }
         throw refusal(
             reasons.joined(separator: ", and "),
-            hint: "run loginctl enable-linger there; or pass --no-autostart, and run coterie up after a reboot")
+            hint:
+                "run loginctl enable-linger there; or pass --no-autostart, and after a reboot run: \(HostsRecord.upCommand(cluster))"
+        )
     }
 
     private func install(_ means: Means, id: String) async throws(CoterieError) {

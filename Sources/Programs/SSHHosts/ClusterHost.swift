@@ -2,44 +2,25 @@
 import CommandKit
 import EventLoop
 import Model
-import Wire
 
+@dynamicMemberLookup
 final class ClusterHost {
     let link: HostLink
-    /// The names under which this command has reached or tried the host. The first is the one to show and save.
-    var spellings: [SSHHost]
-    /// Whether the command names the host.
-    var isNamed: Bool = false
-    /// The entry that this machine's record has under one of these names.
-    var hint: HostList.Entry?
-    /// The node that the host has, or should have.
-    var entry: HostList.Entry?
-    var isWorker: Bool = false
-    /// The answers to the requests `identify` (null if there is no directory) and `look`.
-    var identity: JSONValue = .null
-    var facts: JSONValue = .null
-    /// The field `node` in the status of its agent, once this command has seen that.
-    var node: JSONValue = .null
-    /// What starts the node at boot: an ``Autostart/Means``, `off` or `none`.
+    var state: HostState
+    var facts: HostFacts?
+    /// See ``KeepAnswer/autostart``.
     var autostart: String?
-    var failure: CoterieError?
+    /// Whether this command has stopped a running node there.
+    var wasStopped: Bool = false
 
     init(_ host: SSHHost, loop: EventLoop) {
         link = HostLink(host, loop: loop)
-        spellings = [host]
+        state = HostState(spellings: [host])
     }
 
-    var host: SSHHost { spellings[0] }
-    var name: String { host.destination }
-    /// Whether the name is known to mean the right machine here, as opposed to one from the cluster's list.
-    var isVouchedFor: Bool { isNamed || hint?.isLearned == false }
-    var mark: String? { identity["mark"]?.stringValue }
-    var id: String? { identity["id"]?.stringValue }
-    var isNew: Bool { identity["hasNode"] != true }
-    var wasRunning: Bool { identity["running"] == true }
-    var address: String? { (node["address"] ?? facts["address"])?.stringValue }
-    /// The status of its agent before this command, if that ran.
-    var status: JSONValue? { identity["live"]?["status"] }
+    subscript<Value>(dynamicMember path: KeyPath<HostState, Value>) -> Value { state[keyPath: path] }
+
+    var address: String? { state.node?.address ?? state.status?.node.address ?? facts?.address }
 }
 
 extension [ClusterHost] {
@@ -53,7 +34,7 @@ extension [ClusterHost] {
         let futures: [LoopFuture<Void>] = map { host in
             LoopFuture(on: loop) { () async throws(CoterieError) in try await step(host) }
         }
-        for case (let host, .failure(let error)) in zip(self, await results(of: futures)) { host.failure = error }
+        for case (let host, .failure(let error)) in zip(self, await results(of: futures)) { host.state.failure = error }
     }
 
     func tellFailures() {

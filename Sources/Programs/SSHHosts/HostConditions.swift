@@ -36,6 +36,24 @@ enum HostConditions {
         return try await HostTrial.pod(sandbox: mode, loop: loop).refusal.flatMap { $0.code == .deadline ? nil : $0 }
     }
 
+    /// The names for which the search path `usual` has another program than `path`.
+    static func programs(in path: String, hiddenBy usual: String) -> [String] {
+        func directories(_ path: String) -> [String] {
+            path.split(separator: ":").filter { $0.hasPrefix("/") }.map(String.init)
+        }
+        // Resolve only the directory: the `python3` of a virtual environment is a link to the system's, but has other packages.
+        func place(of name: String, in directories: [String]) -> String? {
+            directories.first { access("\($0)/\(name)", X_OK) == 0 && access("\($0)/\(name)/.", F_OK) != 0 }.flatMap(
+                realPath)
+        }
+        let own: [String] = directories(path)
+        let system: [String] = directories(usual)
+        return Set(own.filter { !system.contains($0) }.flatMap { directoryEntries($0) }).filter { name in
+            guard let found = place(of: name, in: system) else { return false }
+            return place(of: name, in: own) ?? found != found
+        }.sorted()
+    }
+
     /// A warning if systemd-logind would kill the user's processes at logout; otherwise nil.
     static func logoutNote(loop: EventLoop) async -> String? {
         let user: String = ownAccount ?? "root"

@@ -19,6 +19,8 @@ final class HostLink {
         ssh = SSHConnection(host, loop: loop)
     }
 
+    var wasRefused: Bool { ssh.wasRefused }
+
     /// Opens the links, and returns for each whether the host has a directory for this cluster.
     static func open(_ links: [HostLink], _ bootstrap: HostBootstrap, record: HostsRecord?) async -> [Result<
         Bool, CoterieError
@@ -73,12 +75,15 @@ final class HostLink {
         copiedBytes += bytes.count
     }
 
-    func ask(_ verb: HostSession.Verb, _ arguments: JSONValue = [:]) async throws(CoterieError) -> JSONValue {
-        let order: JSONValue = .object(
-            JSONMembers.pairs(["verb": .string(verb.rawValue)]) + (arguments.objectValue ?? []))
+    @discardableResult
+    func ask<Order: HostRequest>(_ request: Order) async throws(CoterieError) -> Order.Answer {
+        let order: JSONValue = request.json.adding("verb", .string(Order.verb.rawValue))
         if ssh.status == nil { ssh.process?.input?.write((order.text() + "\n").utf8) }
         let timeout: TimeSpan = SSHConnection.longTimeout + Invocation.options.timeout
-        return try HostLink.answer(in: try await ssh.line(within: timeout))
+        let answer: JSONValue = try HostLink.answer(in: try await ssh.line(within: timeout))
+        do { return try Order.Answer(json: answer) } catch {
+            throw CoterieError(.failed, "its answer to \(Order.verb.rawValue) is incomplete: \(error.message)")
+        }
     }
 
     /// Ends the session and waits for it. On exit, the session removes any new node that it was not told to keep.

@@ -35,13 +35,6 @@ package struct HostSessionCommand: ParsableCommand {
 
 /// Handles the requests of one ssh connection from `up --hosts`. Confined to the event loop.
 package final class HostSession {
-    package enum Verb: String {
-        case claim, identify, look, listen, start, awaitMembership, probe, joinToken, logIn, remove, keep, status,
-            settle
-        case stop, runningPeers, endOfLog, storeList, reset, recover
-    }
-
-    private static let tokenLifetime: TimeSpan = .seconds(600)
     static let shortTimeout: TimeSpan = .seconds(5)
 
     private let node: HostedNode
@@ -94,56 +87,63 @@ package final class HostSession {
     }
 
     private func carryOut(_ order: JSONValue) async throws -> JSONValue {
-        guard let verb = Verb(rawValue: order.string("verb")) else { throw CoterieError(.badInput, "unknown order") }
+        guard let verb = HostVerb(rawValue: order.string("verb")) else {
+            throw CoterieError(.badInput, "unknown order")
+        }
         guard isLocked || verb == .claim else { throw busy }
+        func answer<Order: HostRequest>(_: Order.Type, with body: (Order) async throws -> Order.Answer) async throws
+            -> JSONValue
+        {
+            try await body(try Order(json: order)).json
+        }
         switch verb {
-        case .claim: return try await claim(run: order.string("run"), host: order.string("host"))
-        case .identify: return try await node.identity(client)
+        case .claim: return try await answer(Request.Claim.self, with: claim)
+        case .identify: return try await answer(Request.Identify.self) { _ in try await node.identity(client) }
         case .listen:
             trial = AddressTrial(preferring: try node.address(seeds: []))
-            return ["addresses": .strings(trial?.addresses.map(\.description) ?? [])]
-        case .runningPeers: return ["peers": .array(await node.runningPeers(loop: loop))]
+            return ListeningAddresses(addresses: trial?.addresses.map(\.description) ?? []).json
+        case .runningPeers: return PeerList(peers: try await node.runningPeers(loop: loop)).json
         case .endOfLog: return try RecoverCommand.endOfLog(in: node.data)
         case .storeList:
-            try node.merge(try HostList(order["list"] ?? .null))
-            return [:]
+            try node.merge(try Request.StoreList(json: order).list)
+            return Acknowledgement().json
         case .recover: return try await node.recover(loop: loop)
-        case .look: return try await look(order)
-        case .start:
-            isOnTrial = try !node.setup().hasNode
-            leavesAfterTrial = order["founding"] != true
-            return try await start(order)
+        case .look: return try await answer(Request.Look.self, with: look)
+        case .start: return try await answer(Request.Start.self, with: start)
         case .awaitMembership:
             let setup: HostSetup = try node.setup()
             do { return try await setup.untilMember(client, loop, isOnTrial: isOnTrial) } catch {
                 throw setup.isRunning ? error : node.endOfAgent
             }
         case .reset:
-            _ = try await stop()
-            return ["previous": .string(try NodeReset.run(in: try node.setup().data))]
+            _ = try await stop(Request.Stop())
+            return ResetAnswer(previous: try NodeReset.run(in: try node.setup().data)).json
         case .probe:
-            return ["silent": .array(await HostSession.silent(order.texts("addresses"), loop).map { .string($0) })]
+            return SilentAddresses(silent: await HostSession.silent(try Request.Probe(json: order).addresses, loop))
+                .json
         case .joinToken:
-            let seconds: Int64? = order["seconds"]?.intValue
-            let lifetime: TimeSpan = seconds.map { .seconds($0) } ?? HostSession.tokenLifetime
+            let lifetime: TimeSpan = .seconds(try Request.JoinToken(json: order).seconds)
             return try await TokenRequest(kind: .join, lifetime: lifetime).send(client, loop)
-        case .logIn: return try await OwnerLogin.grant(order, node: node, client: client, loop: loop)
-        case .remove: return try await client.admin(["verb": "remove", "node": order["node"] ?? .null, "force": true])
-        case .keep:
-            isOnTrial = false
-            isDisposable = false
-            return try await keep(order)
+        case .logIn:
+            return try await answer(
+                Request.LogIn.self, with: OwnerCredential(node: node, client: client, loop: loop).grant)
+        case .renew:
+            return try await answer(
+                Request.Renew.self, with: OwnerCredential(node: node, client: client, loop: loop).renew)
+        case .remove:
+            _ = try await client.admin([
+                "verb": "remove", "node": .string(try Request.Remove(json: order).node), "force": true,
+            ])
+            return Acknowledgement().json
+        case .keep: return try await answer(Request.Keep.self, with: keep)
         case .status: return try await client.query(.status)
         case .settle:
-            let status: JSONValue = try await client.query(.status)
-            return try await JoinCommand.settled(status, hosts: Int(clamping: order.int("members")), client, loop)
-        case .stop:
-            let answer: JSONValue = try await stop()
-            if order["delete"] == true {
-                try await node.delete(loop: loop)
-                isDisposable = false
-            }
-            return answer
+            let count: Int = Int(clamping: try Request.Settle(json: order).members)
+            let status: JSONValue = try await JoinCommand.settled(
+                try await client.query(.status), hosts: count, client, loop)
+            try await node.publishLoginEnvironment(client, loop: loop)
+            return status
+        case .stop: return try await answer(Request.Stop.self, with: stop)
         }
     }
 
@@ -151,55 +151,58 @@ package final class HostSession {
         CoterieError(.busy, "another coterie up or down is using \(node.directory)", hint: "wait for it")
     }
 
-    /// Recognizes a host that one command reaches under two names. The session that holds the lock writes the command's
-    /// random token (`run`) and its name for the host into the locked file. The other session answers with that name.
-    private func claim(run: String, host: String) async throws(CoterieError) -> JSONValue {
+    /// The session that holds the lock writes the request into the locked file. The command's other session on this host
+    /// answers with the name from there.
+    private func claim(_ order: Request.Claim) async throws(CoterieError) -> ClaimAnswer {
         guard !isLocked else {
             // A failed write, as on a full disk, must not prevent `down`. A second session then reports `busy`.
             ftruncate(lock, 0)
-            _ = writeAll(lock, "\(run) \(host) end".utf8)
-            return [:]
+            _ = writeAll(lock, "\(order.run) \(order.host) end".utf8)
+            return ClaimAnswer()
         }
         let deadline: MonotonicTime = loop.now + HostSession.shortTimeout
         while loop.now < deadline {
             let words: [Substring] = (textFile(node.directory + "/made-by-up") ?? "").split(separator: " ")
-            if words.count == 3, words[0] == run { return ["sameAs": .string(String(words[1]))] }
+            if words.count == 3, words[0] == order.run { return ClaimAnswer(sameAs: String(words[1])) }
             await loop.sleep(.milliseconds(50))
         }
         throw busy
     }
 
-    /// Stores what a node needs without `up`: the list of hosts, the owner's login, and its start at boot.
-    private func keep(_ order: JSONValue) async throws -> JSONValue {
-        try node.merge(try HostList(order["list"] ?? .null))
-        if let login = order["login"], !login.isNull { try OwnerLogin.store(login, in: node) }
+    private func keep(_ order: Request.Keep) async throws -> KeepAnswer {
+        isOnTrial = false
+        isDisposable = false
+        try node.merge(order.list)
+        if let login = order.login { try OwnerLogin.store(login, in: node) }
         try writeFileDurably(node.directory + "/session-path", Array((environment("PATH") ?? "").utf8), mode: 0o600)
         _ = try await node.exchangeList(client)
         let autostart: Autostart = Autostart(node: node, loop: loop)
         do {
-            guard order["autostart"] == true else {
+            guard order.startsAtBoot else {
                 try await autostart.remove()
-                return ["autostart": "off"]
+                return KeepAnswer(autostart: "off")
             }
-            return ["autostart": .string(try await autostart.install().rawValue)]
-        } catch { return ["autostart": "none", "note": .string("\(error)")] }
+            return KeepAnswer(autostart: try await autostart.install(cluster: order.name).rawValue)
+        } catch { return KeepAnswer(autostart: "none", note: "\(error)") }
     }
 
-    /// Stops the node, so that it also stays stopped after a reboot.
-    private func stop() async throws(CoterieError) -> JSONValue {
+    private func stop(_ order: Request.Stop) async throws(CoterieError) -> StopAnswer {
         var note: String?
         do { try await Autostart(node: node, loop: loop).remove() } catch {
             guard Autostart.installed(in: node) == nil else { throw error }
             note = "\(error)"
         }
-        return ["stopped": .bool(try await node.stop(loop: loop)), "note": JSONValue(note)]
+        let wasRunning: Bool = try await node.stop(loop: loop)
+        if order.deletes {
+            try await node.delete(loop: loop)
+            isDisposable = false
+        }
+        return StopAnswer(wasRunning: wasRunning, note: note)
     }
 
-    /// Answers the request `look`: describes the host and its node, if any, and checks whether a node can start here.
-    /// Changes nothing.
-    private func look(_ order: JSONValue) async throws -> JSONValue {
+    private func look(_ order: Request.Look) async throws -> HostFacts {
         let setup: HostSetup = try node.setup()
-        let flags: [String] = order.texts("flags")
+        let flags: [String] = order.flags
         var notes: [String] = await HostConditions.logoutNote(loop: loop).map { [$0] } ?? []
         if let disk = HostConditions.unfitDisk(node.directory) {
             guard setup.hasNode || !node.isInUsualPlace else {
@@ -210,49 +213,63 @@ package final class HostSession {
         if !setup.hasNode, let note = HostConditions.cleaningNote(node.directory) { notes.append(note) }
         if setup.isRunning {
             if AgentFlags.sorted(flags) != AgentFlags.sorted(node.flags) || !node.runsThisProgram
-                || order["worker"] == true && !setup.isWorker
+                || order.isWorker && !setup.isWorker
             {
-                notes.append("its node keeps its programs and settings while it runs (first run: coterie down)")
+                notes.append(
+                    "its node keeps its programs and settings while it runs (first run: coterie down \(order.name))")
             } else if node.keeper == nil {
-                notes.append("nothing keeps its files from a cleaner any more (first run: coterie down)")
+                notes.append("nothing keeps its files from a cleaner any more (first run: coterie down \(order.name))")
             }
         } else if let blocker = try await HostConditions.podBlocker(flags: flags, loop: loop) {
             // For an existing node this is only a warning, because the cluster may need that node's vote.
             guard setup.hasNode else { throw blocker }
             notes.append("\(blocker)")
         }
-        return [
-            "left": JSONValue(LeftFile.refusal(in: setup.data)?.description),
-            "address": JSONValue(setup.hasNode ? try node.address(seeds: []).description : nil),
-            "notes": .array(notes.map { .string($0) }),
-        ]
+        if order.hasLoginEnvironment, geteuid() == 0 {
+            let refusal = CoterieError(
+                .notAllowed, "with --login-env it runs none of your jobs, because jobs never run as root",
+                hint: "log in as an ordinary user, or pass --unset login-env")
+            guard setup.hasNode else { throw refusal }
+            notes.append("\(refusal)")
+        }
+        let path: String = environment("PATH") ?? ""
+        return HostFacts(
+            left: LeftFile.refusal(in: setup.data)?.description,
+            address: setup.hasNode ? try node.address(seeds: []).description : nil,
+            notes: notes, path: String(CRC32C.checksum(path.utf8), radix: 16),
+            otherPrograms: order.hasLoginEnvironment || geteuid() == 0
+                ? [] : HostConditions.programs(in: path, hiddenBy: OwnerAccess.usualPath))
     }
 
-    /// Configures the node and starts its agent. Returns the node's status as soon as the agent answers.
-    private func start(_ order: JSONValue) async throws -> JSONValue {
+    private func start(_ order: Request.Start) async throws -> AgentStatus {
         trial = nil
         let before: HostSetup = try node.setup()
-        var seeds: [String] = order.texts("seeds")
-        if let text = order["token"]?.stringValue {
+        isOnTrial = !before.hasNode
+        leavesAfterTrial = !order.isFounding
+        var seeds: [String] = order.seeds
+        if let text = order.token {
             let grant: JSONValue
             do { grant = try await AccessToken(text, kind: .join).redeem(loop: loop).grant } catch {
                 throw CoterieError(
                     error.code, "it cannot reach its peers: \(error.message)",
                     hint:
-                        "open that port between the hosts; or run coterie down first, so that they choose their networks again"
+                        "open that port between the hosts; or stop the cluster first, so that they choose their networks again"
                 )
             }
             try before.store(try ClusterKey(granted: grant))
             seeds = grant.texts("addresses")
         } else if !before.hasNode {
+            guard order.isFounding else {
+                throw CoterieError(.conflict, "its node has vanished", hint: "run this command again")
+            }
             try before.store(try ClusterKey.random())
         }
         try node.configure(
-            name: before.hasNode ? before.name : order.string("name"), cluster: order.string("cluster"), seeds: seeds,
-            chosen: SocketAddress(text: order.string("address"))?.host,
-            isWorker: before.isWorker || order["worker"] == true)
-        try node.remember(mark: order.string("mark"), flags: order.texts("flags"))
-        return try await node.start(answering: client, loop: loop)
+            name: before.hasNode ? before.name : order.name, cluster: order.cluster, seeds: seeds,
+            chosen: order.address.flatMap { SocketAddress(text: $0) }?.host,
+            isWorker: before.isWorker || order.isWorker)
+        try node.remember(mark: order.mark, flags: order.flags)
+        return try AgentStatus(json: try await node.start(answering: client, loop: loop))
     }
 
     /// Returns the addresses in the list at which nothing accepts a TCP connection.

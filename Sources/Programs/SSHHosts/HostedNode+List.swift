@@ -44,34 +44,57 @@ extension HostedNode {
     }
 
     /// Merges this node's list with the replicated one, in both directions, and stores the members. Returns
-    /// `{"status","members","retired"}` of the agent; null if it does not answer. Without a leader, the replicated list
+    /// what the agent knows; nil if it does not answer. Without a leader, the replicated list
     /// gets its update from a later call.
-    func exchangeList(_ client: ClusterClient) async throws(CoterieError) -> JSONValue {
+    func exchangeList(_ client: ClusterClient) async throws(CoterieError) -> LiveView? {
         let timeout: TimeSpan = HostSession.shortTimeout
         guard NodeProcess.running(in: data) != nil, let status = try? await client.query(.status, deadline: timeout),
             let members = try? await client.query(.members, deadline: timeout)
-        else { return .null }
-        let hasLeader: Bool = status["leader"]?.isNull == false
+        else { return nil }
+        var live: LiveView = LiveView(
+            status: try AgentStatus(json: status), members: try .init(json: members["members"] ?? .null))
+        let hasLeader: Bool = live.status.leader != nil
         // An agent of release 0.4.0 does not know this request.
         let answer: JSONValue? = try? await client.admin(["verb": .string(ReplicatedHostList.verb)], deadline: timeout)
+        live.retired = try .init(json: answer?["retired"] ?? .null)
         let isGuarded: Bool = status["featureLevel"]?.int("cluster") ?? 0 >= FeatureLevel.hostList
         let replicated: HostList? = isGuarded ? answer?["list"].flatMap { try? HostList($0) } : nil
         let own: HostList? = try HostList.read(in: data)
         if let other = replicated?.mark == mark ? replicated : own {
-            let list: HostList = try merge(other, retired: answer?.texts("retired") ?? [])
+            let list: HostList = try merge(other, retired: live.retired ?? [])
             if isGuarded, hasLeader, list != replicated {
                 _ = try? await client.command(
                     .scheduling(ReplicatedHostList.command(storing: list.document)), deadline: timeout)
             }
         }
         if hasLeader {
-            let full: [JSONValue] = members.list("members").filter { $0["role"] != "none" && $0["worker"] != true }
+            let full: [MemberState] = live.members.filter { $0.role != "none" && !$0.isWorker }
             try withFilesLocked { () throws(CoterieError) in
-                try store(.array(full.map { ["id": $0["id"] ?? .null, "name": $0["name"] ?? .null] }), at: membersFile)
+                try store(full.map { NodeName(id: $0.id, name: $0.name) }.json, at: membersFile)
                 try OwnerLogin.follow(members, of: self)
             }
         }
-        return ["status": status, "members": members["members"] ?? .null, "retired": answer?["retired"] ?? .null]
+        return live
+    }
+
+    /// Returns when the replicated list has this node's setting `--login-env`, so that the next job follows it.
+    func publishLoginEnvironment(_ client: ClusterClient, loop: EventLoop) async throws(CoterieError) {
+        guard let own = try HostList.read(in: data), own.settingRevision > 0 else { return }
+        let deadline: MonotonicTime = loop.now + Invocation.options.timeout
+        while loop.now < deadline {
+            _ = try await exchangeList(client)
+            let level: Int64 = try await client.query(.status)["featureLevel"]?.int("cluster") ?? 0
+            if level < FeatureLevel.loginEnvironment, !own.hasLoginEnvironment { return }
+            let answer: JSONValue? = try? await client.admin(["verb": .string(ReplicatedHostList.verb)])
+            if level >= FeatureLevel.loginEnvironment, try HostList.read(in: data)?.document == answer?["list"] {
+                return
+            }
+            await loop.sleep(.milliseconds(100))
+        }
+        throw CoterieError(
+            .conflict,
+            "the cluster runs, but --login-env is not in effect: it needs a leader, and feature level \(FeatureLevel.loginEnvironment)",
+            hint: "stop the cluster, and start all its hosts with this release; see: coterie status")
     }
 
     func document(at path: String) -> JSONValue? { try? JSONValue(parsing: try readFile(path, limit: 1 << 20)) }
@@ -81,28 +104,28 @@ extension HostedNode {
         if document(at: path) != content { try writeFileDurably(path, content.utf8, mode: 0o600) }
     }
 
-    /// Answers the request `identify`: which node this is, and what it knows of the others.
-    func identity(_ client: ClusterClient) async throws -> JSONValue {
+    func identity(_ client: ClusterClient) async throws -> NodeIdentity {
         let setup: HostSetup = try setup()
-        var live: JSONValue = .null
+        var live: LiveView?
         var note: String?
         // A node that cannot write, as on a full disk, must still be stopped and deleted.
         do { live = try await exchangeList(client) } catch { note = "\(error)" }
-        return [
-            "directory": .string(directory), "mark": mark.isEmpty ? .null : .string(mark),
-            "id": setup.hasNode ? JSONValue(id) : .null, "hasNode": .bool(setup.hasNode), "name": .string(setup.name),
-            "running": .bool(setup.isRunning), "worker": .bool(setup.isWorker), "flags": .strings(flags),
-            "list": try HostList.read(in: data)?.document ?? .null, "live": live, "note": JSONValue(note),
-            "fullMembers": document(at: membersFile) ?? .null, "owner": JSONValue(OwnerLogin.credential(in: data)),
-            "peers": .array(
-                peers.map { ["id": .string($0.id.description), "name": .string("the node at \($0.address)")] }),
-        ]
+        func isGone(_ address: SocketAddress?) -> Bool { address.map { !NodeAddresses.isOwn($0.host) } ?? false }
+        return NodeIdentity(
+            directory: directory, mark: mark.isEmpty ? nil : mark, id: setup.hasNode ? id : nil, hasNode: setup.hasNode,
+            name: setup.name, isRunning: setup.isRunning, isWorker: setup.isWorker, flags: flags,
+            list: try HostList.read(in: data),
+            live: live, note: note, fullMembers: document(at: membersFile).flatMap { try? [NodeName](json: $0) },
+            owner: OwnerLogin.credential(inFile: data + "/login.key"),
+            peers: peers.map { NodeName(id: $0.id.description, name: "the node at \($0.address)") },
+            hasMoved: isGone(setup.storedAddresses?.bind),
+            hasStaleAddress: isGone(live.flatMap { SocketAddress(text: $0.status.node.address) }))
     }
 
     // MARK: - Recovery
 
-    /// The `node` parts of the statuses of the peers that answer at their last addresses.
-    func runningPeers(loop: EventLoop) async -> [JSONValue] {
+    /// The peers that answer at their last addresses.
+    func runningPeers(loop: EventLoop) async throws(CoterieError) -> [RunningNode] {
         guard let key = try? KeyFile.read(data + "/keys/cluster.key") else { return [] }
         let futures: [LoopFuture<JSONValue>] = peers.map { peer in
             LoopFuture(on: loop) { () async throws(CoterieError) in
@@ -113,7 +136,7 @@ extension HostedNode {
                 return try await client.query(.status)["node"] ?? .null
             }
         }
-        return await results(of: futures).compactMap { try? $0.get() }
+        return try await results(of: futures).compactMap { try? $0.get() }.map(RunningNode.init(json:))
     }
 
     /// Runs `coterie recover` on the stopped node.

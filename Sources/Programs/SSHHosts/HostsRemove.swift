@@ -32,7 +32,7 @@ package struct HostsRemoveCommand: ParsableCommand {
             let answer: JSONValue? = try? await client.admin(["verb": .string(ReplicatedHostList.verb)])
             guard answer?.texts("retired").contains(id) == true else { return }
             do throws(CoterieError) {
-                if let note = try await record.ask(entry, .stop, [:], loop: loop)?["note"]?.stringValue {
+                if let note = try await record.ask(entry, Request.Stop(), loop: loop)?.note {
                     writeWarning("\(entry.host.destination): \(note)")
                 }
             } catch {

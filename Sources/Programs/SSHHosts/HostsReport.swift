@@ -9,6 +9,7 @@ struct HostsReport {
     let hosts: [ClusterHost]
     let status: JSONValue
     let login: SavedLogin
+    let hasLoginEnvironment: Bool
 
     private var autostartText: String {
         let means: [String] = Autostart.Means.allCases.filter { means in
@@ -20,20 +21,33 @@ struct HostsReport {
             "Nodes start again with their hosts, by \(means.joined(separator: " or ")). --no-autostart turns that off.\n"
     }
 
+    /// Hosts with the same programs share a line.
+    private func warnOfOtherPrograms() {
+        let groups: [[String]: [ClusterHost]] = Dictionary(grouping: hosts.sound) { $0.facts?.otherPrograms ?? [] }
+        for (programs, hosts) in groups.sorted(by: { $0.value.names < $1.value.names }) where !programs.isEmpty {
+            writeWarning(
+                "\(hosts.names): jobs find these programs in the system's directories, not where ssh does: "
+                    + "\(programs.joined(separator: " ")) (for your own, run: \(HostsRecord.upCommand(login.name)) --login-env)"
+            )
+        }
+    }
+
     func show(isAttached: Bool) {
+        warnOfOtherPrograms()
+        let environment: String = hasLoginEnvironment ? "Your jobs have the PATH and the home of your ssh login.\n" : ""
         let items: [JSONValue] = hosts.map { host in
             let state: String =
-                host.failure != nil ? "failed" : host.isNew ? "new" : host.wasRunning ? "running" : "restarted"
+                host.failure != nil ? "failed" : !host.hasNode ? "new" : host.wasRunning ? "running" : "restarted"
             return [
-                "host": .string(host.name), "state": .string(state), "node": host.node["name"] ?? .null,
+                "host": .string(host.name), "state": .string(state), "node": JSONValue(host.node?.name),
                 "address": JSONValue(host.address), "worker": .bool(host.isWorker),
-                "data": host.identity["directory"] ?? .null, "copiedBytes": JSONValue(host.link.copiedBytes),
+                "data": JSONValue(host.identity?.directory), "copiedBytes": JSONValue(host.link.copiedBytes),
                 "autostart": JSONValue(host.autostart), "error": host.failure.map(Invocation.document) ?? .null,
             ]
         }
         let document: JSONValue = [
             "cluster": "ready", "name": .string(login.name), "leader": status["leader"] ?? .null,
-            "hosts": .array(items), "login": login.document(isCurrent: true),
+            "hosts": .array(items), "login": login.document(isCurrent: true), "loginEnv": .bool(hasLoginEnvironment),
         ]
         Invocation.show(document) { _ in
             var table = Table("HOST", "STATE", "ADDRESS", "DATA", "AUTOSTART", "")
@@ -48,8 +62,8 @@ struct HostsReport {
                 The cluster \(login.name) runs on \(count) host\(count == 1 ? "" : "s"), and \(StatusCommand.tolerance(status)).
 
                 \(table.text())
-                \(autostartText)Commands and Python reach it from here until \(login.expires). Running this again renews that.
-                \(isAttached ? "Ctrl-C stops it." : "Stop it with: coterie down")
+                \(autostartText)\(environment)Commands and Python reach it from here.
+                \(isAttached ? "Ctrl-C stops it." : "Stop it with: coterie down \(login.name)")
 
                 """
         }

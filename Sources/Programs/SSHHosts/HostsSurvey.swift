@@ -5,31 +5,25 @@
 import CommandKit
 import EventLoop
 import Model
-import Wire
 
 final class HostsSurvey {
-    private(set) var record: HostsRecord
-    private(set) var list: HostList
+    var cluster: KnownCluster
     /// A host for each node of the cluster, whether reached or not, and for each name that the command or the record has.
     private(set) var hosts: [ClusterHost] = []
-    /// The ids of removed nodes; nil unless a running agent has told them.
-    private(set) var retired: [String]?
-    private let loop: EventLoop
+    let loop: EventLoop
     private let run: String = hexadecimal(UInt64.random(in: 0 ... .max))
 
     init(_ record: HostsRecord, loop: EventLoop) {
-        self.record = record
+        cluster = KnownCluster(record)
         self.loop = loop
-        list = HostList(cluster: record.cluster, mark: record.mark)
     }
 
-    /// The nodes in the list, and those that only the record has.
-    var entries: [HostList.Entry] {
-        guard list.mark == record.mark else { return list.entries }
-        return list.entries + record.entries.filter { hint in !list.entries.contains(where: hint.isSameNode) }
-    }
+    var plan: HostsPlan { HostsPlan(cluster: cluster, hosts: hosts.map(\.state)) }
+    var record: HostsRecord { cluster.record }
+    var list: HostList { cluster.list }
+    private var entries: [HostList.Entry] { cluster.entries }
 
-    func isOurs(_ host: ClusterHost) -> Bool { host.mark == list.mark }
+    func isOurs(_ host: ClusterHost) -> Bool { cluster.owns(host.state) }
 
     /// - Parameters:
     ///   - creates: whether the named and recorded hosts get a directory if they have none.
@@ -38,40 +32,25 @@ final class HostsSurvey {
         let programs: ProgramBundle = try ProgramBundle()
         await visit(
             named + record.entries.filter { !$0.isLearned }.map(\.host), named: named, programs, creates: creates)
-        let marks: [String] = hosts.filter { (!$0.isNew || record.mark.isEmpty) && ($0.isNamed || adopts) }.compactMap(
+        let marks: [String] = hosts.filter { ($0.hasNode || record.mark.isEmpty) && ($0.isNamed || adopts) }.compactMap(
             \.mark)
         if let first = marks.first, !marks.contains(record.mark) {
-            list = HostList(cluster: record.cluster, mark: first)
+            cluster.list = HostList(cluster: record.cluster, mark: first)
         }
         while true {
-            for host in hosts where isOurs(host) { try learn(host.identity) }
+            for identity in hosts.filter(isOurs).compactMap(\.identity) { cluster.learn(identity) }
             let tried: [SSHHost] = hosts.flatMap(\.spellings)
-            let next: [SSHHost] = missing.flatMap(spellings).filter { !tried.contains($0) }
+            let next: [SSHHost] = missing.flatMap(cluster.spellings).filter { !tried.contains($0) }
             guard !next.isEmpty else { break }
             await visit(next, named: [], programs, creates: false)
         }
         await assignEntries()
     }
 
-    /// Takes in what a node of this cluster has answered to `identify`.
-    func learn(_ identity: JSONValue) throws(CoterieError) {
-        if let document = identity["list"], !document.isNull { list.merge(try HostList(document)) }
-        if let ids = identity["live"]?["retired"]?.arrayValue {
-            retired = Array(Set((retired ?? []) + ids.compactMap(\.stringValue)))
-        }
-        remove(retired ?? [])
-    }
-
-    /// Marks nodes as removed in the list.
-    func remove(_ ids: [String]) {
-        for entry in entries where ids.contains(entry.id ?? "") && list[entry.id] == nil { list.update(entry) }
-        list.remove(ids)
-    }
-
     /// Begins the list of a new cluster.
     func found() {
-        list = HostList(cluster: record.cluster, mark: hexadecimal(UInt64.random(in: 0 ... .max)))
-        for host in hosts { host.entry = nil }
+        cluster.list = HostList(cluster: record.cluster, mark: hexadecimal(UInt64.random(in: 0 ... .max)))
+        for host in hosts { host.state.entry = nil }
     }
 
     func close() async { await hosts.each(on: loop) { await $0.link.close() } }
@@ -82,8 +61,8 @@ final class HostsSurvey {
         var seen: Set<SSHHost> = []
         let group: [ClusterHost] = names.filter { seen.insert($0).inserted }.map { ClusterHost($0, loop: loop) }
         for host in group {
-            host.isNamed = named.contains(host.host)
-            host.hint = record.entries.first { $0.host == host.host }
+            host.state.isNamed = named.contains(host.host)
+            host.state.hint = record.entries.first { $0.host == host.host }
         }
         // Another machine may see a node's directory on a shared file system, so only a proven name is told that path.
         var proven: HostsRecord = record
@@ -92,21 +71,22 @@ final class HostsSurvey {
             cluster: record.cluster, data: record.data, programs: programs, creates: creates)
         var present: [ClusterHost] = []
         for (host, opened) in zip(group, await HostLink.open(group.map(\.link), bootstrap, record: proven)) {
-            do { if try opened.get() { present.append(host) } } catch { host.failure = error }
+            do { if try opened.get() { present.append(host) } } catch { host.state.failure = error }
         }
         hosts += group
         var aliases: [(alias: ClusterHost, name: String)] = []
         await present.each(on: loop) { [run] host throws(CoterieError) in
-            let claim: JSONValue = try await host.link.ask(.claim, ["run": .string(run), "host": .string(host.name)])
-            if let name = claim["sameAs"]?.stringValue { return aliases.append((host, name)) }
-            host.identity = try await host.link.ask(.identify)
-            if let note = host.identity["note"]?.stringValue { writeWarning("\(host.name): \(note)") }
+            if let name = try await host.link.ask(Request.Claim(run: run, host: host.name)).sameAs {
+                return aliases.append((host, name))
+            }
+            host.state.identity = try await host.link.ask(Request.Identify())
+            if let note = host.identity?.note { writeWarning("\(host.name): \(note)") }
         }
         for (alias, name) in aliases {
             guard let host = hosts.first(where: { $0.link.host.destination == name }) else { continue }
-            host.spellings.insert(alias.host, at: alias.isNamed && !host.isNamed ? 0 : host.spellings.count)
-            host.isNamed = host.isNamed || alias.isNamed
-            host.hint = host.hint ?? alias.hint
+            host.state.spellings.insert(alias.host, at: alias.isNamed && !host.isNamed ? 0 : host.spellings.count)
+            host.state.isNamed = host.isNamed || alias.isNamed
+            host.state.hint = host.hint ?? alias.hint
             await drop([alias])
         }
     }
@@ -122,7 +102,7 @@ final class HostsSurvey {
     private func entry(foundOn host: ClusterHost) -> HostList.Entry? {
         guard isOurs(host), let id = host.id else { return nil }
         return entries.first { $0.id == id }
-            ?? entries.first { $0.id == nil && $0.node == host.identity.string("name") }
+            ?? entries.first { $0.id == nil && $0.node == host.identity?.name }
     }
 
     /// The nodes that have not been removed, and were not found.
@@ -131,26 +111,22 @@ final class HostsSurvey {
         return entries.filter { !$0.isRemoved && !found.contains($0) }
     }
 
-    /// This machine's name for a node's host, and the list's.
-    func spellings(of entry: HostList.Entry) -> [SSHHost] {
-        record.entries.filter(entry.isSameNode).map(\.host) + [entry.host]
-    }
-
     private func assignEntries() async {
-        for host in hosts { host.entry = entry(foundOn: host) }
+        for host in hosts { host.state.entry = entry(foundOn: host) }
         for entry in missing {
-            let tried: [ClusterHost] = spellings(of: entry).compactMap { name in
+            let tried: [ClusterHost] = cluster.spellings(of: entry).compactMap { name in
                 hosts.first { $0.entry == nil && $0.spellings.contains(name) }
             }
             let host: ClusterHost = tried.first(where: isOurs) ?? tried.first ?? ClusterHost(entry.host, loop: loop)
             if tried.isEmpty { hosts.append(host) }
-            host.entry = entry
+            host.state.entry = entry
             guard host.failure == nil, !isOurs(host), !host.isVouchedFor else { continue }
-            host.identity = .null
-            host.failure = CoterieError(
+            host.state.identity = nil
+            host.state.failure = CoterieError(
                 .notFound,
                 "the node \(entry.node) is not there: it was deleted, or the name means another machine here",
-                hint: "name its host with --hosts; or if it is gone for good: coterie remove \(shellQuoted(entry.node))"
+                hint:
+                    "name its host with --hosts; or if it is gone for good: \(record.command("remove " + shellQuoted(entry.node)))"
             )
         }
         // What remains of the record are removed nodes, and outdated names of nodes that have a host by now.
@@ -158,7 +134,7 @@ final class HostsSurvey {
             guard let hint = host.hint, let entry = entries.first(where: hint.isSameNode), entry.isRemoved,
                 !isReplaced(entry)
             else { continue }
-            host.entry = entry
+            host.state.entry = entry
         }
         await drop(
             hosts.filter {
@@ -173,23 +149,6 @@ final class HostsSurvey {
 
     // MARK: - Removed nodes
 
-    /// Whether the node that a host has, or should have, was removed. Nodes and records of release 0.4.0 do not tell
-    /// ids, so for those a host that has no working node is judged by the names in the cluster's status.
-    func isRemoved(_ host: ClusterHost, status: JSONValue) -> Bool {
-        guard let entry = host.entry else { return retired?.contains(host.id ?? "") ?? false }
-        if list[entry.id]?.isRemoved == true || retired?.contains(host.id ?? "") == true { return true }
-        return (entry.id == nil || retired == nil) && (host.failure != nil || host.isNew)
-            && HostsSurvey.isNoMember(entry.node, by: status)
-    }
-
-    /// Whether the cluster's status proves that the node is not a member. False if the status is inconclusive.
-    static func isNoMember(_ node: String, by status: JSONValue) -> Bool {
-        let members: [String] = status.texts("voters") + status.texts("learners")
-        // The status lists a member by its id if gossip has forgotten its name. Such a member could be the node in
-        // question, so an id in the list makes the status inconclusive.
-        return !members.isEmpty && members.allSatisfy { $0 != node && NodeID(text: $0) == nil }
-    }
-
     /// Leaves removed hosts out from now on, and says where their directories are.
     func forget(_ removed: [ClusterHost]) async {
         for host in removed {
@@ -198,7 +157,7 @@ final class HostsSurvey {
             writeError(
                 "coterie: \(host.name) is no longer a member, and is left out from now on; "
                     + "its directory \(entry.directory) can be deleted")
-            record.leftBehind.append(entry.place)
+            cluster.record.leftBehind.append(entry.place)
         }
         await drop(removed)
     }
@@ -216,26 +175,28 @@ final class HostsSurvey {
 
     /// Puts the node that a host now runs into the list, in place of the node that it had before.
     func enter(_ host: ClusterHost, flags: [String], startsAtBoot: Bool) {
-        let id: String = host.node.string("id")
-        if let earlier = host.entry?.id, earlier != id { remove([earlier]) }
+        guard let node = host.node, let directory = host.identity?.directory else { return }
+        let id: String = node.id
+        if let earlier = host.entry?.id, earlier != id { cluster.remove([earlier]) }
         var entry: HostList.Entry = HostList.Entry(
-            host: host.isNamed ? host.host : list[id]?.host ?? host.host, directory: host.identity.string("directory"),
-            node: host.node.string("name"), isWorker: host.isWorker)
+            host: host.isNamed ? host.host : list[id]?.host ?? host.host, directory: directory,
+            node: node.name, isWorker: host.isWorker)
         entry.id = id
         entry.flags = flags
         entry.startsAtBoot = startsAtBoot
-        list.update(entry)
-        host.entry = list[id]
+        entry.path = list.hasLoginEnvironment ? host.facts?.path : nil
+        cluster.list.update(entry)
+        host.state.entry = list[id]
     }
 
     /// Writes this machine's record with these hosts. `name` is for a record that has none yet.
     func saveRecord(of kept: [ClusterHost], name: String = "") throws(CoterieError) {
-        if record.name.isEmpty { record.name = name }
-        record.mark = list.mark
-        record.entries = kept.compactMap { host in
+        if record.name.isEmpty { cluster.record.name = name }
+        cluster.record.mark = list.mark
+        cluster.record.entries = kept.compactMap { host in
             guard var entry = host.entry else { return nil }
             entry.host = host.host
-            entry.isLearned = !isOurs(host) && host.node.isNull && host.hint?.isLearned != false
+            entry.isLearned = !isOurs(host) && host.node == nil && host.hint?.isLearned != false
             return entry
         }
         try record.write()

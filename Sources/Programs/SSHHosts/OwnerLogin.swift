@@ -1,11 +1,7 @@
 // The login that `coterie up --hosts` gives the cluster's owner. Jobs and cached results belong to a credential, so all of
 // the owner's machines, and the hosts, get the same one. It travels through ssh, so `up` needs no route to the nodes.
-//
-// A grant is a ``SavedLogin``'s document with `key` and `authority`.
 import Client
-import ClusterCommands
 import CommandKit
-import Credentials
 import EventLoop
 import Glibc
 import Model
@@ -21,45 +17,75 @@ enum OwnerLogin {
     /// Saves a renewed or new login under this name, and chooses it. `shared` are the credentials that the hosts have.
     /// Returns it with the grant for the hosts.
     static func obtain(named name: String, shared: [String], through contact: HostLink) async throws(CoterieError) -> (
-        login: SavedLogin, forHosts: JSONValue
+        login: SavedLogin, forHosts: LoginGrant
     ) {
         let own: String? = (try? SavedLogin.named(name)).flatMap { credential(inFile: $0.keyFile) }
         let holder: String = "\(environment("USER") ?? "uid\(geteuid())")@\(hostName())"
-        let answer: JSONValue = try await contact.ask(
-            .logIn, ["own": JSONValue(own), "shared": .strings(shared), "holder": .string(holder)])
-        let grant: JSONValue = answer["own"] ?? .null
+        let answer: LoginGrants = try await contact.ask(Request.LogIn(own: own, shared: shared, holder: holder))
+        let grant: LoginGrant = answer.own
         var login: SavedLogin = SavedLogin(
-            name: name, cluster: grant.string("cluster"), id: grant.string("id"), role: grant.string("role"),
-            expires: grant.string("expires"), given: [], addresses: grant.texts("addresses"))
-        login.consoles = grant.texts("consoles")
+            name: name, cluster: grant.cluster, id: grant.id, role: grant.role, expires: grant.expires, given: [],
+            addresses: grant.addresses)
+        login.consoles = grant.consoles
         if let earlier = try? SavedLogin.named(name), earlier.id == login.id { login.given = earlier.given }
         try makeDirectory(SavedLogin.directory, mode: 0o700)
         try writeSecrets(of: grant, key: login.keyFile, authority: login.authorityFile)
         try login.write()
         try ChosenCluster.choose(name)
-        return (login, answer["shared"] ?? .null)
+        return (login, answer.shared)
     }
 
-    private static func writeSecrets(of grant: JSONValue, key path: String, authority: String) throws(CoterieError) {
-        guard let key = CredentialKey(text: grant.string("key")) else {
+    /// Extends the saved login with this name through ssh, or else the login that this host's node of that cluster keeps.
+    /// The credential stays the same, and so does the choice of the current cluster.
+    static func renew(named name: String, loop: EventLoop) async throws {
+        let saved: SavedLogin? = try SavedLogin.named(name)
+        let node: HostedNode = HostedNode(directory: HostedCluster.parent + "/" + name, link: "")
+        guard let record = try saved == nil ? HostedCluster.named(name)?.record() : HostsRecord.named(name),
+            let id = credential(inFile: saved?.keyFile ?? node.data + "/login.key")
+        else { throw CoterieError(.notFound, "\(name) is no cluster of up --hosts", hint: "see: coterie clusters") }
+        do {
+            guard let saved else {
+                let client: ClusterClient = try node.setup().client(loop)
+                defer { client.close() }
+                _ = try await OwnerCredential(node: node, client: client, loop: loop).renew(
+                    Request.Renew(credential: id))
+                return
+            }
+            // A host admits one session at a time, so the user's commands take turns.
+            let lock: Int32 = open(saved.keyFile, O_RDONLY | O_CLOEXEC)
+            defer { close(lock) }
+            flock(lock, LOCK_EX)
+            guard try SavedLogin.named(name)?.expires == saved.expires else { return }
+            let renewal: Renewal = try await record.askAny(Request.Renew(credential: id), loop: loop)
+            var login: SavedLogin? = try SavedLogin.named(name)
+            login?.expires = renewal.expires
+            // The date is only shown, and another command may be writing the file.
+            try? login?.write()
+        } catch let error as CoterieError {
+            throw CoterieError(
+                error.code, "the login \(name) cannot be renewed: \(error.message)",
+                hint: error.hint ?? "log in again with: \(record.upCommand)")
+        }
+    }
+
+    private static func writeSecrets(of grant: LoginGrant, key path: String, authority: String) throws(CoterieError) {
+        guard let key = CredentialKey(text: grant.key) else {
             throw CoterieError(.failed, "the host's answer contains no key")
         }
-        try writeFileDurably(authority, Array(grant.string("authority").utf8), mode: 0o600)
+        try writeFileDurably(authority, Array(grant.authority.utf8), mode: 0o600)
         try KeyFile.write(key, to: path)
     }
 
-    private static func credential(inFile path: String) -> String? {
+    /// The id of the credential in a key file.
+    static func credential(inFile path: String) -> String? {
         (try? KeyFile.readAccess(path) as? CredentialKey)?.id.description
     }
 
     // MARK: - On a host
 
-    /// The id of the credential that this node's data directory has.
-    static func credential(in data: String) -> String? { credential(inFile: data + "/login.key") }
-
-    static func store(_ grant: JSONValue, in node: HostedNode) throws(CoterieError) {
+    static func store(_ grant: LoginGrant, in node: HostedNode) throws(CoterieError) {
         try node.withFilesLocked { () throws(CoterieError) in
-            let members: JSONMembers = (grant.objectValue ?? []).filter { !["key", "authority"].contains($0.key) }
+            let members: JSONMembers = (grant.json.objectValue ?? []).filter { !["key", "authority"].contains($0.key) }
             try node.store(.object(members), at: node.data + "/login.json")
             try writeSecrets(of: grant, key: node.data + "/login.key", authority: node.data + "/login.crt")
         }
@@ -69,68 +95,16 @@ enum OwnerLogin {
     static func follow(_ members: JSONValue, of node: HostedNode) throws(CoterieError) {
         let path: String = node.data + "/login.json"
         guard let stored = node.document(at: path)?.objectValue else { return }
-        let current: JSONMembers = places(in: members, first: node.id)
+        let (addresses, consoles): ([String], [String]) = places(in: members, first: node.id)
+        let current: JSONMembers = .pairs(["addresses": .strings(addresses), "consoles": .strings(consoles)])
         try node.store(.object(stored.filter { old in !current.contains { $0.key == old.key } } + current), at: path)
     }
 
     /// The addresses of the members and their consoles, beginning with one node and then the live ones.
-    private static func places(in document: JSONValue, first: String?) -> JSONMembers {
+    static func places(in document: JSONValue, first: String?) -> (addresses: [String], consoles: [String]) {
         func rank(_ member: JSONValue) -> Int { member.string("id") == first ? 0 : member["state"] == "alive" ? 1 : 2 }
         let members: [JSONValue] = Array(
             document.list("members").filter { $0["state"] != "left" }.sorted { rank($0) < rank($1) }.prefix(16))
-        return .pairs([
-            "addresses": .strings(members.map { $0.string("address") }),
-            "consoles": .strings(SavedLogin.consoles(in: ["members": .array(members)])),
-        ])
-    }
-
-    /// Answers the request `logIn` with the grants `own`, for the machine that asks, and `shared`, for the hosts. They
-    /// differ only if release 0.4.0 gave several machines a credential each: the oldest is shared, and none loses its own.
-    static func grant(_ order: JSONValue, node: HostedNode, client: ClusterClient, loop: EventLoop) async throws
-        -> JSONValue
-    {
-        let status: JSONValue = try await client.query(.status)
-        let common: JSONMembers =
-            .pairs([
-                "cluster": status["cluster"]?["name"] ?? .null, "id": status["cluster"]?["id"] ?? .null,
-                "role": .string(Role.admin.rawValue), "given": [],
-                "authority": .string(String(decoding: try NodeKeys.authority(in: node.data), as: UTF8.self)),
-            ]) + places(in: try await client.query(.members), first: node.id)
-        func issue(_ id: CredentialID, name: String, allow: [String]) async throws -> JSONValue {
-            let issued = try await CredentialCreate.issue(
-                Credential(id: id, name: name, allow: allow, created: 0, expires: AccessToken.loginSeconds), client)
-            let expires: String = LogTime.seconds(milliseconds: issued.expires * 1_000)
-            return .object(common + JSONMembers.pairs(["key": .string(issued.text), "expires": .string(expires)]))
-        }
-        var own: JSONValue?
-        var shared: JSONValue?
-        // The list begins with the oldest credential. A revoked one is not in it, and so stays revoked.
-        for listed in try await client.query(.credentials).list("credentials") {
-            let isOwn: Bool = listed["id"] == order["own"]
-            guard isOwn || shared == nil && order.texts("shared").contains(listed.string("id")),
-                listed.texts("allow").contains(Claim.admin.description),
-                let id = CredentialID(text: listed.string("id"))
-            else { continue }
-            // A renewal is refused if it does not extend the credential, as within a second of the last one. If it is
-            // refused again, the credential's issuing key was replaced.
-            for isLast in [false, true] {
-                do {
-                    let renewed: JSONValue = try await issue(
-                        id, name: listed.string("name"), allow: listed.texts("allow"))
-                    shared = shared ?? renewed
-                    if isOwn { own = renewed }
-                    break
-                } catch let error as CoterieError where error.code == .conflict {
-                    if !isLast { await loop.sleep(.milliseconds(1_100)) }
-                }
-            }
-        }
-        if let shared { return ["own": own ?? shared, "shared": shared] }
-        let name: String = String(
-            String.UnicodeScalarView(order.string("holder").unicodeScalars.prefix(CredentialLimits.nameBytes / 4)))
-        let binding: [String] = ownAccount.map { [Credential.accountPrefix + $0] } ?? []
-        let created: JSONValue = try await issue(
-            CredentialID(.random(in: 0 ... .max)), name: name, allow: Role.admin.claims.map(\.description) + binding)
-        return ["own": created, "shared": created]
+        return (members.map { $0.string("address") }, SavedLogin.consoles(in: ["members": .array(members)]))
     }
 }

@@ -1,5 +1,5 @@
 // `coterie ssh-relay`: starts the ``RelayServer`` of a login if it is needed, and ends when clients can use it. The
-// command line and the Python client run this when they cannot reach a node.
+// command line and the Python client run this when they cannot reach a node, and with `--renew` when nodes refuse the login.
 import ArgumentParser
 import Client
 import CommandKit
@@ -19,9 +19,14 @@ package struct RelayCommand: ParsableCommand {
     @Option(help: "How long an unused relay stays.", transform: parsePositiveDuration) var idle: TimeSpan?
     @Flag(help: "Be the relay, instead of starting it.") var serve: Bool = false
 
+    @Flag(help: "Renew the login, instead of starting the relay.") var renew: Bool = false
+
     package init() {}
 
     package func run() throws {
+        if renew {
+            return try Invocation.runLoop { [name] loop in try await OwnerLogin.renew(named: name, loop: loop) }
+        }
         guard let route = RelayRoute(try SavedLogin.named(name)) else {
             throw CoterieError(.notFound, "\(name) is no cluster of up --hosts", hint: "see: coterie clusters")
         }

@@ -84,7 +84,7 @@ final class RelayServer {
     // MARK: - Choosing a host
 
     /// Returns the first connection whose host has a running node of the cluster. The error has the code `notAllowed`
-    /// if a host has refused the user.
+    /// if a host has refused the user, and `unavailable` if none was reached.
     private func connectToAnyHost() async throws(CoterieError) -> SSHConnection {
         let entries: [HostsRecord.Entry] = try HostsRecord.named(route.login.name)?.entries ?? []
         var waiting: ArraySlice<HostsRecord.Entry> = (entries.filter { !$0.isWorker } + entries.filter(\.isWorker))[...]
@@ -118,7 +118,8 @@ final class RelayServer {
         queue.takeTerminalBack()
         if let winner { return winner }
         throw CoterieError(
-            started.contains(where: \.wasRefused) ? .notAllowed : .noCluster,
+            started.contains(where: \.wasRefused)
+                ? .notAllowed : started.contains(where: \.hasLoggedIn) ? .noCluster : .unavailable,
             "no node answers through ssh either: \(failures.sorted().joined(separator: "; "))")
     }
 
@@ -132,7 +133,7 @@ final class RelayServer {
             for program in "$root"/programs/*/coterie; do \
             "$program" host-relay -- "$root" \(shellQuoted(route.login.id)); \
             case $? in 2|126|127) ;; *) exit;; esac; done; \
-            say fails "its programs have no relay, so run coterie down and up"
+            say fails "its programs have no relay, so stop the cluster and start it again"
             """
         try await connection.logIn(running: script, queue: queue)
         let said: Substring = try await connection.line(within: Invocation.options.timeout)

@@ -9,6 +9,7 @@ final class SSHConnection {
     /// A timeout that is long enough to stop an agent, or for a person to answer ssh's prompts.
     static let longTimeout: TimeSpan = .seconds(120)
     private static let textLimit: Int = 1 << 20
+    private static let masterTimeout: TimeSpan = .seconds(10)
     private static let attemptLimit: Int = 8
     private static let pollInterval: TimeSpan = .milliseconds(50)
 
@@ -18,6 +19,8 @@ final class SSHConnection {
         case dropped(CoterieError)
         /// ssh wants to prompt, which the attempt's mode does not allow.
         case needsPrompt
+        /// A master connection of the user may be dead, as after a change of this machine's address.
+        case needsOwnConnection
     }
 
     private struct Mode {
@@ -26,6 +29,7 @@ final class SSHConnection {
         var mayPrompt: Bool = true
         /// Whether ssh runs in this process's group, and has the terminal from its start.
         var isInForeground: Bool = false
+        var usesMasters: Bool = true
     }
 
     let host: SSHHost
@@ -36,6 +40,8 @@ final class SSHConnection {
     private var output: [UInt8] = []
     private var errors: [UInt8] = []
     private var isCancelled: Bool = false
+    private(set) var hasLoggedIn: Bool = false
+    private var settings: SSHSettings = SSHSettings()
 
     init(_ host: SSHHost, loop: EventLoop) {
         self.host = host
@@ -65,18 +71,20 @@ final class SSHConnection {
 
     /// Logs in, and starts `script`, which must be a single line.
     func logIn(running script: String, queue: LoginQueue) async throws(CoterieError) {
-        var mode: Mode = await firstMode()
+        settings = await SSHSettings(of: host, loop: loop)
+        var mode: Mode = firstMode
         if !queue.canChangeForeground { mode.mayPrompt = false }
         var attempts: Int = 0
         while true {
             attempts += 1
             switch await attempt(script, mode: mode, queue: queue) {
-            case .loggedIn: return
+            case .loggedIn: return hasLoggedIn = true
+            case .needsOwnConnection: mode.usesMasters = false
             case .failed(let error): throw error
             case .dropped(let error):
                 guard attempts < SSHConnection.attemptLimit else { throw error }
                 await loop.sleep(.milliseconds(Int64.random(in: 100...400)) * attempts)
-            case .needsPrompt: mode = Mode(isInForeground: !queue.canChangeForeground)
+            case .needsPrompt: mode = Mode(isInForeground: !queue.canChangeForeground, usesMasters: mode.usesMasters)
             }
             _ = await wait(.seconds(5)) { status != nil }
             closePipes()
@@ -84,14 +92,9 @@ final class SSHConnection {
     }
 
     /// Has a short `ConnectTimeout`, unless the user has chosen a timeout.
-    private func firstMode() async -> Mode {
-        guard !Invocation.options.timeoutGiven else { return Mode() }
-        let options = ChildProcess.Options(capturing: "ssh", ["-G", "-T", "--", host.destination])
-        let outcome: ProgramOutcome = await ProgramRun.outcome(of: options, timeout: .seconds(10), loop: loop)
-        let lines: [Substring] = outcome.outputText.split(separator: "\n")
-        guard lines.contains("connecttimeout none") else { return Mode() }
-        let hasProxy: Bool = lines.contains { $0.hasPrefix("proxyjump ") || $0.hasPrefix("proxycommand ") }
-        return Mode(connectSeconds: hasProxy ? 15 : 10, mayPrompt: !hasProxy)
+    private var firstMode: Mode {
+        guard !Invocation.options.timeoutGiven, !settings.hasConnectTimeout else { return Mode() }
+        return Mode(connectSeconds: settings.hasProxy ? 15 : 10, mayPrompt: !settings.hasProxy)
     }
 
     private func attempt(_ script: String, mode: Mode, queue: LoginQueue) async -> Attempt {
@@ -116,6 +119,15 @@ final class SSHConnection {
         var since: MonotonicTime = loop.now
         var wantsTerminal: Bool = false
         while takeLine() == nil {
+            // A master whose connection is dead takes the request, and never answers it.
+            let isSilent: Bool =
+                status == nil
+                ? settings.hasMaster && loop.now >= since + SSHConnection.masterTimeout
+                : settings.mayJumpThroughMaster && complains(of: ["timed out during banner"])
+            if isSilent, mode.usesMasters, !wantsTerminal, !holdsTerminal {
+                process?.kill(signal: SIGKILL, group: true)
+                return .needsOwnConnection
+            }
             guard status == nil else { return wasDropped && !holdsTerminal ? .dropped(endError) : .failed(endError) }
             wantsTerminal = wantsTerminal || hasStopped()
             if wantsTerminal, !mode.mayPrompt {
@@ -144,9 +156,13 @@ final class SSHConnection {
 
     private func start(_ script: String, mode: Mode) throws(CoterieError) {
         var arguments: [String] = ["-T", "-a", "-x", "-o", "RemoteCommand=none", "-o", "ClearAllForwardings=yes"]
+        arguments += SSHGuest.options(usesMasters: mode.usesMasters)
         if let seconds = mode.connectSeconds { arguments += ["-o", "ConnectTimeout=\(seconds)"] }
         var options = ChildProcess.Options(
             capturing: "ssh", arguments + ["--", host.destination, HostBootstrap.command])
+        if settings.hasProxy, let variables = SSHGuest.environment(usesMasters: mode.usesMasters) {
+            options.environment = variables
+        }
         options.input = .pipe
         options.newProcessGroup = !mode.isInForeground
         options.parentDeathSignal = SIGTERM

@@ -1,5 +1,6 @@
 // Carries many streams over the standard input and output of one ssh session, so that neither port forwarding nor
-// further sessions are needed. Each stream has its own window, so a slow reader holds up no other stream.
+// further sessions are needed. Each stream has its own window, so a slow reader holds up no other stream. The streams take
+// turns within a ``LinkWindow``, so a transfer on a slow link does not either.
 // Confined to the event loop.
 import EventLoop
 import Glibc
@@ -19,6 +20,11 @@ final class StreamMultiplexer {
         /// The sender's stream has failed.
         case reset
         case heartbeat
+        /// Has a number of `data` frames that have arrived, and the sender's clock. The first has none, and shows that
+        /// the sender's release confirms data.
+        case confirmed
+        /// The sender has a ``LinkWindow`` from here on, and wants its data confirmed.
+        case paced
     }
 
     private final class Channel {
@@ -27,6 +33,8 @@ final class StreamMultiplexer {
         var window: Int = StreamMultiplexer.windowBytes
         /// Bytes that were received, and not yet returned to the other end's window.
         var owed: Int = 0
+        /// Bytes that were read, and wait for the stream's turn.
+        var unsent: ArraySlice<UInt8> = []
 
         init(_ stream: ByteStream) { self.stream = stream }
     }
@@ -45,6 +53,12 @@ final class StreamMultiplexer {
     private var opening: [UInt32: (stream: ByteStream, then: (UInt8) -> Void)] = [:]
     private var lastChannel: UInt32 = 0
     private var silentSeconds: Int = 0
+    /// Nil until the other end has shown that it confirms data.
+    private var link: LinkWindow?
+    /// The streams with unsent bytes, in the order of their turns.
+    private var turns: FIFO<UInt32> = FIFO()
+    /// The number of `data` frames to confirm; nil unless the other end wants that.
+    private var arrived: UInt32?
 
     var isIdle: Bool { channels.isEmpty && opening.isEmpty }
 
@@ -58,6 +72,7 @@ final class StreamMultiplexer {
         input.onClose = { [self] _ in onLoss?() }
         output.onClose = { [self] _ in onLoss?() }
         input.resumeReading()
+        confirm(0)
         // Count ticks instead of reading the clock, so that a pause of this process is not blamed on the other end.
         LoopTimer(loop: loop).start(every: .seconds(1)) { [self] in
             silentSeconds += 1
@@ -92,6 +107,40 @@ final class StreamMultiplexer {
         silentSeconds = 0
         decoder.feed(raw: bytes)
         do { while let frame = try decoder.next() { try handle(frame) } } catch { onLoss?() }
+        guard let count = arrived, count > 0 else { return }
+        arrived = 0
+        confirm(count)
+    }
+
+    private func confirm(_ count: UInt32) {
+        var writer = ByteWriter()
+        writer.u32(count)
+        writer.i64((loop.now - MonotonicTime.zero).nanoseconds)
+        send(.confirmed, 0, writer.bytes)
+    }
+
+    private func takeTurns() {
+        while link?.hasRoom != false, let id = turns.popFirst() {
+            guard let channel = channels[id] else { continue }
+            sendData(of: channel, id, limit: link?.frameBytes ?? .max)
+            if channel.unsent.isEmpty { throttle(channel) } else { turns.append(id) }
+        }
+    }
+
+    private func sendData(of channel: Channel, _ id: UInt32, limit: Int = .max) {
+        let bytes: ArraySlice<UInt8> = channel.unsent.prefix(limit)
+        guard !bytes.isEmpty else { return }
+        channel.unsent = bytes.count == channel.unsent.count ? [] : channel.unsent.dropFirst(bytes.count)
+        link?.sent(bytes.count, now: loop.now)
+        send(.data, id, Array(bytes))
+    }
+
+    private func throttle(_ channel: Channel) {
+        if channel.window > 0, channel.unsent.isEmpty {
+            channel.stream.resumeReading()
+        } else {
+            channel.stream.pauseReading()
+        }
     }
 
     private func handle(_ frame: Frame) throws(WireError) {
@@ -113,13 +162,22 @@ final class StreamMultiplexer {
             request.then(code)
             if code == 0 { attach(request.stream, as: id) }
         case .data:
+            arrived? += 1
             guard let channel = channels[id] else { return }
             channel.owed += frame.payload.count
             channel.stream.write(frame.payload)
             returnCredit(id)
         case .credit:
             channels[id]?.window += Int(try reader.u32())
-            if let channel = channels[id], channel.window > 0 { channel.stream.resumeReading() }
+            channels[id].map(throttle)
+        case .confirmed:
+            if link == nil {
+                link = LinkWindow()
+                send(.paced, 0)
+            }
+            link?.confirmed(Int(try reader.u32()), at: MonotonicTime.zero + TimeSpan(nanoseconds: try reader.i64()))
+            takeTurns()
+        case .paced: arrived = 0
         case .end: channels[id]?.stream.shutdown()
         case .reset:
             if let channel = channels.removeValue(forKey: id) {
@@ -134,13 +192,23 @@ final class StreamMultiplexer {
         let channel = Channel(stream)
         channels[id] = channel
         stream.onBytes = { [self] bytes in
-            send(.data, id, Array(bytes))
+            if channel.unsent.isEmpty {
+                turns.append(id)
+                channel.unsent = Array(bytes)[...]
+            } else {
+                channel.unsent += Array(bytes)
+            }
             channel.window -= bytes.count
-            if channel.window <= 0 { stream.pauseReading() }
+            takeTurns()
+            throttle(channel)
         }
         stream.onDrain = { [self] in returnCredit(id) }
-        stream.onEnd = { [self] in send(.end, id) }
+        stream.onEnd = { [self] in
+            sendData(of: channel, id)
+            send(.end, id)
+        }
         stream.onClose = { [self] error in
+            sendData(of: channel, id)
             channels[id] = nil
             if error != nil { send(.reset, id) }
         }

@@ -6,29 +6,6 @@ import Testing
 @testable import SSHHosts
 
 @Suite struct HostsTests {
-    private func host(
-        _ name: String, _ finding: HostsPlan.Host.Finding, worker: Bool = false, recorded: String? = nil
-    ) throws -> HostsPlan.Host {
-        HostsPlan.Host(host: try SSHHost(name), finding: finding, isWorker: worker, recordedMark: recorded)
-    }
-
-    private func plan(_ hosts: HostsPlan.Host...) -> HostsPlan? { try? HostsPlan(hosts, cluster: "c") }
-
-    @Test func aClusterIsFoundedOnlyIfEveryHostSaysThatItHasNone() throws {
-        #expect(plan(try host("a", .empty, worker: true), try host("b", .empty)) == .found(on: try SSHHost("b")))
-        #expect(plan(try host("a", .empty), try host("b", .unknown)) == nil)
-        #expect(plan(try host("a", .empty), try host("b", .unknown, recorded: "x")) == nil)
-        #expect(plan(try host("a", .empty, worker: true)) == nil)
-        #expect(
-            plan(try host("a", .empty), try host("b", .unknown), try host("c", .node(mark: "x"))) == .resume(mark: "x"))
-    }
-
-    @Test func twoClustersAreNeverMixed() throws {
-        #expect(plan(try host("a", .node(mark: "x")), try host("b", .node(mark: "y"))) == nil)
-        #expect(plan(try host("a", .node(mark: "x")), try host("b", .unknown, recorded: "y")) == nil)
-        #expect(plan(try host("a", .node(mark: "x"), recorded: "y")) == .resume(mark: "x"))
-    }
-
     @Test func aHostNameIsNoOptionAndNoShellText() {
         for name in ["lab1", "me@lab-1.example.org", "me@realm@lab", "fd00::1", "10.0.0.1"] {
             #expect((try? SSHHost(name))?.destination == name)

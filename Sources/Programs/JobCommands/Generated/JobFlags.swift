@@ -180,8 +180,8 @@ struct ShippedFileFlags: JobFlags {
 struct SubmissionFlags: JobFlags {
     @Flag(help: "Give each leaf a plain copy of the shipped files, however large, and let it run the setup itself.")
     var copyFiles: Bool = false
-    @Flag(help: "Run in the current directory, under your account, on the nodes that share it.")
-    var here: Bool = false
+    @Option(defaultAsFlag: ".", parsing: .next, help: ArgumentHelp("Run in this directory, under your account, on the nodes that share it.", valueName: "directory"))
+    var here: String?
     @Option(help: ArgumentHelp("The job's id (default: a random one).", valueName: "name"))
     var name: String?
     @Option(help: ArgumentHelp("What the pods see as their root file system. (default: localhost/host)", valueName: "image"))
@@ -203,7 +203,7 @@ struct SubmissionFlags: JobFlags {
 
     func add(to options: inout JobOptions) throws(CoterieError) {
         options.copyFiles = copyFiles
-        options.here = here ? absolutePath(".") : nil
+        options.here = here.map(absolutePath)
         options.name = name
         options.image = image
         options.hasTemplate = template != nil

@@ -1,0 +1,36 @@
+// Decides when a client has lost the network, and how long its work waits for it. The network counts as lost if the
+// cluster has answered before, and now nothing answers at all. A refused connection is an answer: the host is there, and
+// its node is not. Pure: the caller ticks once a second while requests wait. Time in which the process stands still thus
+// does not count.
+import Model
+
+package struct NetworkWait {
+    package enum Action: Equatable {
+        /// Leave the connection. After a change of the client's address, it would stay silent for ever.
+        case reconnect
+        /// Tell the user. Comes once in each outage.
+        case report
+        /// Keep the waiting requests from timing out.
+        case extendDeadlines
+        case giveUp
+    }
+
+    private static let reconnectSeconds: Int64 = 7
+    private static let lossSeconds: Int64 = 10
+
+    package let limit: TimeSpan
+    private var silentSeconds: Int64 = 0
+
+    package init(limit: TimeSpan = Limits.networkWait) { self.limit = limit }
+
+    package var isLost: Bool { silentSeconds >= NetworkWait.lossSeconds }
+
+    package mutating func heard() { silentSeconds = 0 }
+
+    package mutating func tick() -> [Action] {
+        silentSeconds += 1
+        guard isLost else { return silentSeconds == NetworkWait.reconnectSeconds ? [.reconnect] : [] }
+        guard TimeSpan.seconds(silentSeconds) < limit else { return [.giveUp] }
+        return (silentSeconds == NetworkWait.lossSeconds ? [.report] : []) + [.extendDeadlines]
+    }
+}

@@ -1,0 +1,222 @@
+// The requests that a ``HostLink`` sends, and a ``HostSession`` carries out. Both ends always run the same build.
+import CommandKit
+import Wire
+
+enum HostVerb: String {
+    case claim, identify, look, listen, start, awaitMembership, probe, joinToken, logIn, renew, remove, keep, status
+    case settle, stop, runningPeers, endOfLog, storeList, reset, recover
+}
+
+protocol HostRequest: HostMessage {
+    associatedtype Answer: HostValue
+    static var verb: HostVerb { get }
+}
+
+extension HostRequest {
+    mutating func fields(_ field: inout MessageFields) {}
+}
+
+enum Request {
+    /// Recognizes a host that one command reaches under two names.
+    struct Claim: HostRequest {
+        typealias Answer = ClaimAnswer
+        static let verb: HostVerb = .claim
+        /// The command's random token.
+        var run: String = ""
+        var host: String = ""
+
+        mutating func fields(_ field: inout MessageFields) {
+            field("run", &run)
+            field("host", &host)
+        }
+    }
+
+    /// Asks which node the directory has.
+    struct Identify: HostRequest {
+        typealias Answer = NodeIdentity
+        static let verb: HostVerb = .identify
+    }
+
+    /// Checks whether a node can start. Changes nothing.
+    struct Look: HostRequest {
+        typealias Answer = HostFacts
+        static let verb: HostVerb = .look
+        /// The user's name for the cluster, for hints.
+        var name: String = ""
+        var flags: [String] = []
+        var isWorker: Bool = false
+        var hasLoginEnvironment: Bool = false
+
+        mutating func fields(_ field: inout MessageFields) {
+            field("name", &name)
+            field("flags", &flags)
+            field("worker", &isWorker)
+            field("loginEnv", &hasLoginEnvironment)
+        }
+    }
+
+    /// Begins an ``AddressTrial``.
+    struct Listen: HostRequest {
+        typealias Answer = ListeningAddresses
+        static let verb: HostVerb = .listen
+    }
+
+    /// Configures the node and starts its agent. A new node without a token founds a cluster.
+    struct Start: HostRequest {
+        typealias Answer = AgentStatus
+        static let verb: HostVerb = .start
+        var name: String = ""
+        var cluster: String = ""
+        var mark: String = ""
+        var isWorker: Bool = false
+        var flags: [String] = []
+        var seeds: [String] = []
+        var token: String?
+        var isFounding: Bool = false
+        var address: String?
+
+        mutating func fields(_ field: inout MessageFields) {
+            field("name", &name)
+            field("cluster", &cluster)
+            field("mark", &mark)
+            field("worker", &isWorker)
+            field("flags", &flags)
+            field("seeds", &seeds)
+            field("token", &token)
+            field("founding", &isFounding)
+            field("address", &address)
+        }
+    }
+
+    /// Waits until the node is a member, and has a leader.
+    struct AwaitMembership: HostRequest {
+        typealias Answer = AgentStatus
+        static let verb: HostVerb = .awaitMembership
+    }
+
+    /// Tries to connect to these addresses.
+    struct Probe: HostRequest {
+        typealias Answer = SilentAddresses
+        static let verb: HostVerb = .probe
+        var addresses: [String] = []
+
+        mutating func fields(_ field: inout MessageFields) { field("addresses", &addresses) }
+    }
+
+    /// Makes a join token with this lifetime.
+    struct JoinToken: HostRequest {
+        typealias Answer = JoinGrant
+        static let verb: HostVerb = .joinToken
+        var seconds: Int64 = 0
+
+        mutating func fields(_ field: inout MessageFields) { field("seconds", &seconds) }
+    }
+
+    /// Renews the owner's credentials with these ids, or else makes one.
+    struct LogIn: HostRequest {
+        typealias Answer = LoginGrants
+        static let verb: HostVerb = .logIn
+        var own: String?
+        var shared: [String] = []
+        var holder: String = ""
+
+        mutating func fields(_ field: inout MessageFields) {
+            field("own", &own)
+            field("shared", &shared)
+            field("holder", &holder)
+        }
+    }
+
+    /// Renews a credential, and never makes one.
+    struct Renew: HostRequest {
+        typealias Answer = Renewal
+        static let verb: HostVerb = .renew
+        var credential: String = ""
+
+        mutating func fields(_ field: inout MessageFields) { field("credential", &credential) }
+    }
+
+    /// Removes the node with this id from the cluster.
+    struct Remove: HostRequest {
+        typealias Answer = Acknowledgement
+        static let verb: HostVerb = .remove
+        var node: String = ""
+
+        mutating func fields(_ field: inout MessageFields) { field("node", &node) }
+    }
+
+    /// Stores what a node needs without `up`: the list of hosts, the owner's login, and its start at boot.
+    struct Keep: HostRequest {
+        typealias Answer = KeepAnswer
+        static let verb: HostVerb = .keep
+        /// The user's name for the cluster, for hints.
+        var name: String = ""
+        var list: HostList = HostList(cluster: "", mark: "")
+        var login: LoginGrant?
+        var startsAtBoot: Bool = false
+
+        mutating func fields(_ field: inout MessageFields) {
+            field("name", &name)
+            field("list", &list)
+            field("login", &login)
+            field("autostart", &startsAtBoot)
+        }
+    }
+
+    /// Asks the node's agent.
+    struct Status: HostRequest {
+        typealias Answer = AgentStatus
+        static let verb: HostVerb = .status
+    }
+
+    /// Waits until the voters suit this number of full members. The answer is the whole status.
+    struct Settle: HostRequest {
+        typealias Answer = JSONValue
+        static let verb: HostVerb = .settle
+        var members: Int64 = 0
+
+        mutating func fields(_ field: inout MessageFields) { field("members", &members) }
+    }
+
+    /// Stops the node, so that it also stays stopped after a reboot.
+    struct Stop: HostRequest {
+        typealias Answer = StopAnswer
+        static let verb: HostVerb = .stop
+        var deletes: Bool = false
+
+        mutating func fields(_ field: inout MessageFields) { field("delete", &deletes) }
+    }
+
+    /// Asks the peers at their last addresses.
+    struct RunningPeers: HostRequest {
+        typealias Answer = PeerList
+        static let verb: HostVerb = .runningPeers
+    }
+
+    /// Reads a stopped node's log.
+    struct EndOfLog: HostRequest {
+        typealias Answer = LogEnd
+        static let verb: HostVerb = .endOfLog
+    }
+
+    /// Merges this list into the node's.
+    struct StoreList: HostRequest {
+        typealias Answer = Acknowledgement
+        static let verb: HostVerb = .storeList
+        var list: HostList = HostList(cluster: "", mark: "")
+
+        mutating func fields(_ field: inout MessageFields) { field("list", &list) }
+    }
+
+    /// Stops the node, and sets its state aside.
+    struct Reset: HostRequest {
+        typealias Answer = ResetAnswer
+        static let verb: HostVerb = .reset
+    }
+
+    /// Makes a stopped node the only voter.
+    struct Recover: HostRequest {
+        typealias Answer = RecoveryAnswer
+        static let verb: HostVerb = .recover
+    }
+}

@@ -1,0 +1,15 @@
+import Client
+import Testing
+
+@Suite struct NetworkWaitTests {
+    @Test func eachOutageIsReportedOnceAndLastsAnHour() {
+        var wait = NetworkWait()
+        for _ in 0..<2 {
+            let actions = (1..<3_600).flatMap { _ in wait.tick() }
+            #expect(actions.filter { $0 != .extendDeadlines } == [.reconnect, .report])
+            #expect(wait.tick() == [.giveUp])
+            wait.heard()
+            #expect(!wait.isLost)
+        }
+    }
+}
