@@ -148,6 +148,7 @@ final class ConnectionFinder {
     /// If a node has refused a key that can be renewed, that refusal is final only once the renewal has not helped.
     private func renewKey() {
         guard let renewal = book.renewal else { return }
+        if !book.isRefused { renewal.reset() }
         for (index, (_, failure)) in round.enumerated() where failure.error.code == .notAllowed && !failure.isBlocked {
             let verdict: CoterieError? = renewal.verdict(on: failure.error)
             round[index].failure = OpenFailure(error: verdict ?? failure.error, isFinal: verdict != nil)

@@ -38,7 +38,7 @@ final class EndpointBook {
     func worked(_ address: SocketAddress) {
         hasAnswered = true
         isRefused = false
-        renewal?.accepted()
+        renewal?.reset()
         if let index = endpoints.firstIndex(of: address) { preferred = index }
     }
 

@@ -6,6 +6,7 @@ import Model
 package final class KeyRenewal {
     /// How long after a renewal a refusal may come from a node that lags behind.
     private static let lag: TimeSpan = .seconds(5)
+
     /// For this long, the outcome of a renewal stands, so that a refusal with another cause does not repeat it.
     private static let pause: TimeSpan = .seconds(60)
 
@@ -36,6 +37,6 @@ package final class KeyRenewal {
         return nil
     }
 
-    /// A node has accepted the key.
-    func accepted() { last = nil }
+    /// Forgets the last outcome, because a node has accepted the key, or because none answers any more.
+    func reset() { last = nil }
 }

@@ -133,8 +133,8 @@ package enum Invocation {
     }
 
     /// Like ``withClient(_:)``, but also passes the event loop. If `givesUpOnNobody` is false, the client keeps trying
-    /// while no node answers. Containers need that, because they may start before their node. `waitsForNetwork` is for commands that
-    /// follow a job: see ``NetworkWait``.
+    /// while no node answers. Containers need that, because they may start before their node. With `waitsForNetwork`, all
+    /// requests follow ``NetworkWait``, and not only those about a job's record.
     package static func withClientAndLoop(
         givesUpOnNobody: Bool = true, waitsForNetwork: Bool = false,
         _ body: @escaping @Sendable (ClusterClient, EventLoop) async throws -> Void
@@ -166,9 +166,9 @@ package enum Invocation {
                 client.renewKey(with: KeyRenewal(loop: loop) { await RelayRoute.renew(name, loop: loop) })
             }
             place.keepCurrent(through: client)
-            if waitsForNetwork {
+            if waitsForNetwork || givesUpOnNobody {
                 let wait: NetworkWait = options.timeoutGiven ? NetworkWait(limit: options.timeout) : NetworkWait()
-                client.waitForNetwork(wait, coversAll: true) { writeError("coterie: " + $0) }
+                client.waitForNetwork(wait, coversAll: waitsForNetwork) { writeError("coterie: " + $0) }
             }
             // Containers get no notice about a missing leader: they may wait long for their node, and nobody reads
             // their output.

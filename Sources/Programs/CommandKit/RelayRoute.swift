@@ -112,7 +112,10 @@ package struct RelayRoute: NodeRoute, Sendable {
     ) {
         if askRelay(for: address, loop: loop, then: then) { return }
         NodeDialer.connectDirectly(to: address, loop: loop) { result in
-            guard case .failure = result else { return then(result) }
+            guard case .failure = result else {
+                RelayRoute.lastFailure = nil
+                return then(result)
+            }
             loop.spawn {
                 // If there is still no relay, the direct attempt's error stands, and the client tries again.
                 _ = await prepare(loop: loop)

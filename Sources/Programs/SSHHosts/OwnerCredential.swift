@@ -59,11 +59,11 @@ struct OwnerCredential {
         return found.filter { ids.contains($0.id) && $0.allow.contains(Claim.admin.description) }
     }
 
-    /// A renewal is refused if it does not extend the credential, as within a second of the last one. If it is refused
-    /// again, the credential's issuing key was replaced, and the result is nil.
+    /// A renewal is refused if it does not extend the credential, as within a second of the last one. If it stays
+    /// refused, the credential's issuing key was replaced, and the result is nil.
     private func extend(_ record: CredentialRecord) async throws -> Issued? {
         guard let id = CredentialID(text: record.id) else { return nil }
-        for isLast in [false, true] {
+        for isLast in [false, false, true] {
             do {
                 return try await issue(id, name: record.name, allow: record.allow)
             } catch let error as CoterieError where error.code == .conflict {

@@ -56,7 +56,7 @@ enum OwnerLogin {
             defer { close(lock) }
             flock(lock, LOCK_EX)
             guard try SavedLogin.named(name)?.expires == saved.expires else { return }
-            let renewal: Renewal = try await record.askAny(Request.Renew(credential: id), loop: loop)
+            let renewal: Renewal = try await renew(id, through: record, loop: loop)
             var login: SavedLogin? = try SavedLogin.named(name)
             login?.expires = renewal.expires
             // The date is only shown, and another command may be writing the file.
@@ -65,6 +65,19 @@ enum OwnerLogin {
             throw CoterieError(
                 error.code, "the login \(name) cannot be renewed: \(error.message)",
                 hint: error.hint ?? "log in again with: \(record.upCommand)")
+        }
+    }
+
+    /// The owner's other machines notice the expiry at the same moment, and may be using the host.
+    private static func renew(_ id: String, through record: HostsRecord, loop: EventLoop) async throws(CoterieError)
+        -> Renewal
+    {
+        let deadline: MonotonicTime = loop.now + SSHConnection.longTimeout
+        while true {
+            do { return try await record.askAny(Request.Renew(credential: id), loop: loop) } catch {
+                guard [.busy, .noLeader, .outcomeUnknown].contains(error.code), loop.now < deadline else { throw error }
+            }
+            await loop.sleep(.seconds(3))
         }
     }
 

@@ -55,6 +55,7 @@ private struct RelayStarter {
             if await RelayRoute.anyAnswers(login.consoles, loop: loop) { return }
         }
         try makeDirectory(route.directory, mode: 0o700)
+        let earlierFailure: [UInt8]? = try? readFile(failureFile, limit: 1 << 20)
         // Another starter holds the lock at most until the deadlines of its logins.
         let lock: Int32 = open(route.directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
         guard lock >= 0, flock(lock, LOCK_EX) == 0 else {
@@ -62,10 +63,12 @@ private struct RelayStarter {
         }
         defer { close(lock) }
         if route.isRelayRunning { return }
-        if let last = try? readFile(failureFile, limit: 1 << 20), let document = try? JSONValue(parsing: last),
-            document.int("client") == Int64(getppid()), Int64(time(nil)) < document.int("until")
-        {
-            throw RelayRoute.failure(in: last)
+        if let last = try? readFile(failureFile, limit: 1 << 20), let document = try? JSONValue(parsing: last) {
+            let failure: CoterieError = RelayRoute.failure(in: last)
+            let isPaused: Bool = document.int("client") == Int64(getppid()) && Int64(time(nil)) < document.int("until")
+            // Starters that have waited for the lock share its holder's failure, or each would wait for all the others' logins.
+            // A refusal is not shared, because this one may have a terminal or an agent.
+            if isPaused || last != earlierFailure && failure.code != .notAllowed { throw failure }
         }
         let output: [UInt8] = try await runServer(idleTime: idleTime)
         if output.isEmpty, route.isRelayRunning { return try removeFileDurably(failureFile) }

@@ -24,8 +24,14 @@ extension PodSpec {
     /// so not the values of Secrets and ConfigMaps. Nil if the leaf pod was not made from a template, which shows in
     /// its having no environment variables.
     public var templateChecksum: String? {
-        guard containers.contains(where: { !$0.environment.isEmpty }) else { return nil }
-        let shown: JSONValue = [JSONValue(labels), JSONValue(annotations), document(withDefaults: false)]
+        // The cluster adds this variable, so a client's copy of the pod lacks it.
+        var pod: PodSpec = self
+        for i in containers.indices { pod.containers[i].environment.removeAll { $0.name == PodSpec.loginVariable } }
+        for i in initContainers.indices {
+            pod.initContainers[i].environment.removeAll { $0.name == PodSpec.loginVariable }
+        }
+        guard pod.containers.contains(where: { !$0.environment.isEmpty }) else { return nil }
+        let shown: JSONValue = [JSONValue(labels), JSONValue(annotations), pod.document(withDefaults: false)]
         return String(CRC32C.checksum(shown.utf8), radix: 16)
     }
 }

@@ -109,7 +109,7 @@ private func changesData(_ action: HostAction) -> Bool { [.delete, .reset, .reco
                 }
             }
             let isPossible =
-                kinds.prefix(lostCount).allSatisfy([.off, .absent, .empty, .foreign].contains)
+                kinds.prefix(lostCount).allSatisfy { [Kind.off, .absent, .empty, .foreign].contains($0) }
                 && kinds.dropFirst(lostCount).allSatisfy { $0.isMember && $0 != .led || $0 == .removed }
             guard isPossible, let best = kinds.lastIndex(where: { $0.isMember && $0 != .worker }) else {
                 #expect(actions.isEmpty, "\(kinds)")

@@ -10,6 +10,7 @@ import math
 import os
 import secrets
 import ssl
+import textwrap
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -363,7 +364,7 @@ class Transport:
             with self._session.lock:
                 was_offline, shared.is_offline = shared.is_offline, True
             if not was_offline:
-                log.warning("coterie: waiting up to an hour for the network: %s", self._outage(failures).message)
+                log.warning("coterie: waiting up to an hour for the network: %s", textwrap.shorten(self._outage(failures).message, 200))
         elif failures.spent is not None and _QUIET_SECONDS <= failures.spent < limit and now >= shared.reminder_due:
             shared.reminder_due = now + _REMINDER_SECONDS
             log.warning("coterie: waiting up to %.0f s more for the cluster: %s", limit - failures.spent, self._outage(failures))
