@@ -7,17 +7,15 @@ import os
 import pty
 import select
 import shlex
-import shutil
 import subprocess
 import termios
 from pathlib import Path
 
-import cloudpickle
-import pathspec
 import pytest
 from access_log import write_log
-from cluster import REPOSITORY, until
-from ssh_lab import ACCOUNTS, TIMEOUT, install_programs, lab
+from cluster import until
+from ssh_desk import behind_a_jump_host, configure_sshd, machines, python, relays, running
+from ssh_lab import ACCOUNTS, TIMEOUT
 
 RELAY = ".local/state/coterie/logins/coterie@desk"
 SQUARES = """
@@ -56,49 +54,6 @@ print(console.getresponse().status)
 """
 
 
-def python(source, *arguments):
-    return "PYTHONPATH=/home/python " + shlex.join(["python3", "-c", source, *map(str, arguments)])
-
-
-def configure_sshd(host, line):
-    host.run(f"echo {line} >>/etc/lab-sshd && kill $(pgrep -ox sshd)", "root")
-    until("sshd has ended", lambda: host.attempt("exec 3<>/dev/tcp/127.0.0.1/22", "root").returncode != 0)
-    host.run("/usr/sbin/sshd -f /etc/lab-sshd -E /tmp/sshd.log </dev/null &>/dev/null", "root")
-    until("sshd listens", lambda: host.attempt("exec 3<>/dev/tcp/127.0.0.1/22", "root").returncode == 0)
-
-
-@contextlib.contextmanager
-def machines(programs, *names):
-    with lab(dict.fromkeys(["desk", *names])) as (home, hosts):
-        install_programs(programs, home)
-        shutil.copytree(REPOSITORY / "clients/python/src", home / "python")
-        for package in (cloudpickle, pathspec):
-            shutil.copytree(Path(package.__file__).parent, home / "python" / package.__name__)
-        yield hosts
-
-
-@contextlib.contextmanager
-def behind_a_jump_host(programs, *names):
-    """Yields the desk, the jump host and the others. The desk reaches only port 22 of the jump host, and the others forbid forwarding."""
-    with machines(programs, "labgate", *names) as (desk, gate, *hosts):
-        desk.firewall(f"-A OUTPUT -p tcp -d {gate.address} --dport 22 -j ACCEPT")
-        desk.firewall("-A OUTPUT -o eth0 -p tcp -j DROP")
-        for user in ACCOUNTS:
-            desk.run("printf 'Host lab?\\n  ProxyJump labgate\\n' >.ssh/config", user)
-        for host in hosts:
-            configure_sshd(host, "DisableForwarding yes")
-        yield desk, gate, hosts
-
-
-@contextlib.contextmanager
-def running(host, line):
-    with subprocess.Popen(host.words(line, "ada"), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
-
-
 @contextlib.contextmanager
 def on_terminal(host, line, *, has_leader=True):
     """Yields the terminal, and a function that waits for a text and returns the output up to it.
@@ -129,10 +84,6 @@ def on_terminal(host, line, *, has_leader=True):
 
 def relaying(hosts):
     return [host for host in hosts if any(" host-relay " in line for line in host.processes())]
-
-
-def relays(desk):
-    return [line for line in desk.processes() if " ssh-relay " in line]
 
 
 def test_commands_python_and_the_console_work_behind_a_jump_host(programs):

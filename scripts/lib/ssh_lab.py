@@ -27,6 +27,7 @@ UsePAM no
 StrictModes no
 PasswordAuthentication no
 PidFile none
+Subsystem sftp internal-sftp
 """
 
 

@@ -17,7 +17,7 @@ HOST_PACKAGES = "openssh-server openssh-client python3-venv procps"
 #: The oldest host has its accounts in a module of the name service, as with SSSD or LDAP.
 OLDEST_PACKAGES = "libnss-extrausers libslirp0"
 SLURM_PACKAGES = "slurmctld slurmd slurm-client munge"
-COMMANDS = ["pip install --no-index --find-links package coterie", "coterie up --detach --hosts lab1,lab2,lab3",
+COMMANDS = ["pip install --no-index --find-links package coterie", "coterie up --detach --hosts lab1,lab2,lab3 --login-env",
             """coterie scatter --files 'reads/*' --leaf 'wc -l "$1"'"""]
 #: The node claims four cores, and nothing confines a job to its share.
 SLURM = """\

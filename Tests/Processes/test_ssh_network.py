@@ -1,0 +1,112 @@
+"""Work under way on a laptop whose network is slow, or goes away."""
+
+import contextlib
+import time
+
+import pytest
+from cluster import until
+from ssh_desk import behind_a_jump_host, python, running
+from ssh_lab import TIMEOUT, run
+
+pytestmark = pytest.mark.long
+
+WAIT = "until test -e /home/ada/offline; do sleep 0.5; done"
+POOL = """
+import coterie, time
+def square(n):
+    open("/home/ada/began-pool", "a").write(f"{n}\\n")
+    time.sleep(2)
+    return n * n
+with coterie.Executor(1) as pool:
+    assert list(pool.map(square, range(70))) == [n * n for n in range(70)]
+"""
+MAP = """
+import coterie, os, zlib
+items = [os.urandom(250_000) for _ in range(64)]
+with coterie.Executor(2) as pool:
+    assert list(pool.map(zlib.crc32, items)) == list(map(zlib.crc32, items))
+"""
+CONNECT = "import coterie, pathlib; cluster = coterie.connect(); "
+#: Each line checks its own result.
+WORK = {
+    "attached": f"coterie scatter --index 1 --leaf 'touch ~/began-attached; {WAIT}; echo done' | grep -x done",
+    "wait": f"coterie gather wait $(coterie scatter --detach --index 1 --leaf 'touch ~/began-wait; {WAIT}')",
+    "pipe": f"(seq 5; {WAIT}; seq 6 9) | coterie scatter --parallel 1 --lines 1 --leaf 'tee -a ~/began-pipe' | cmp - <(seq 9)",
+    "upload": "coterie scatter --name upload --parallel 1 --leaf cat <data1 | cmp - data1",
+    "files": "coterie gather attach $(coterie scatter --name files --detach --file data2 --index 1 --leaf 'cmp data2 ~/data2')",
+    "download": "coterie gather result stored | cmp - data0",
+    "pool": python(POOL),
+    "result": python(CONNECT + f"assert cluster.submit('touch ~/began-result; {WAIT}; echo done').result() == 'done\\n'"),
+    "put": python(CONNECT + "p = pathlib.Path('data3'); assert cluster.submit('cat', name='put', input=p, parallel=1).result() == p.read_text()"),
+    "get": python(CONNECT + "assert cluster.job('stored').result() == open('data0').read()"),
+}
+
+
+def limit(desk, rate):
+    shape = f"root tbf rate {rate} burst 32kb latency 100ms"
+    desk.run(f"tc qdisc replace dev eth0 {shape}", "root")
+    run("tc", "qdisc", "replace", "dev", f"port{desk.pid}", *shape.split())
+
+
+def cable(desk, state):
+    run("ip", "link", "set", f"port{desk.pid}", state)
+
+
+@pytest.mark.parametrize(("route", "seconds"), [("jump", 300), ("master", 90), ("direct", 90)])
+def test_work_continues_after_an_outage_and_a_new_address(programs, route, seconds):
+    with behind_a_jump_host(programs, "lab1", "lab2", "lab3") as (desk, _, hosts), contextlib.ExitStack() as stack:
+        def states():
+            return {job["id"]: job["state"] for job in hosts[0].json("coterie gather list")["gathers"]}
+
+        def start(name, line):
+            return stack.enter_context(running(desk, f"exec 2>{name}.log; set -o pipefail; {line}"))
+
+        if route == "direct":
+            desk.firewall("-F")
+        if route == "master":
+            desk.run("printf 'Host *\\nControlMaster auto\\nControlPersist yes\\nControlPath /tmp/%%h\\n' >>.ssh/config; "
+                     "for n in 1 2 3; do ssh lab$n true &>/dev/null; done")
+        desk.run("coterie up --detach --hosts lab1,lab2,lab3 --cores 4 --login-env")
+        desk.run("for n in 0 1 2 3; do head -c 30000000 /dev/urandom | base64 >data$n; done; coterie scatter --name stored --leaf cat <data0 | wc")
+        limit(desk, "4mbit")
+        clients = {name: start(name, line) for name, line in WORK.items()}
+        endless = "--parallel 1 --lines 1 --leaf cat < <(while echo; do sleep 1; done) >/dev/null"
+        cancelled = start("cancelled", f"coterie scatter --name cancelled {endless}")
+        hurried = start("hurried", f"coterie scatter --name hurried --timeout 20s {endless}")
+        interrupted = start("interrupted", f"echo $$ >pid; exec coterie scatter --name interrupted {endless}")
+        until("all work is under way", lambda: desk.run("ls").count("began-") == 5 and len(states()) >= 12, 120)
+        assert [name for name, client in clients.items() if client.poll() is not None] == []
+
+        cable(desk, "down")
+        back = time.monotonic() + seconds
+        desk.run("touch offline")
+        desk.run("coterie status", code=3, says=["check the network with: ssh lab1 true"])
+        desk.run("kill -INT $(cat pid)")
+        assert (interrupted.wait(TIMEOUT), hurried.wait(TIMEOUT)) == (130, 6)
+        until("the open jobs are cancelled", lambda: {states()[name] for name in ("cancelled", "upload", "files")} == {"cancelled"}, 120)
+        hosts[0].run("coterie gather cancel cancelled")
+        time.sleep(max(0, back - time.monotonic()))
+        desk.run(f"ip address flush dev eth0; ip address add {desk.address}99/24 dev eth0", "root")
+        limit(desk, "1gbit")
+        cable(desk, "up")
+
+        outcomes = {name: (client.wait(TIMEOUT), desk.run(f"cat {name}.log").count("waiting up to")) for name, client in clients.items()}
+        print(desk.run("tail *.log"))
+        assert outcomes == dict.fromkeys(WORK, (0, 1))
+        assert (cancelled.wait(TIMEOUT), states()["cancelled"]) == (130, "cancelled")
+        assert desk.run("sort began-pipe") == desk.run("seq 9"), "finished shards do not run again"
+
+
+@pytest.mark.parametrize("line", [python(MAP), "coterie scatter --leaf cat <data | cmp - data"], ids=["map", "scatter"])
+def test_a_transfer_on_a_slow_link_starves_no_other_command(programs, line):
+    with behind_a_jump_host(programs, "lab1", "lab2", "lab3") as (desk, *_):
+        desk.run("coterie up --detach --hosts lab1,lab2,lab3; head -c 16000000 /dev/urandom | base64 >data")
+        limit(desk, "2mbit")
+        began, times = time.monotonic(), []
+        with running(desk, f"exec 2>&1; {line}") as transfer:
+            while transfer.poll() is None and time.monotonic() < began + TIMEOUT:
+                before = time.monotonic()
+                assert desk.json("coterie status")["leader"]
+                times.append(time.monotonic() - before)
+            assert (transfer.wait(0), transfer.stdout.read()) == (0, "")
+        print(f"transfer {time.monotonic() - began:.0f} s; status: median {sorted(times)[len(times) // 2]:.1f} s, longest {max(times):.1f} s")
