@@ -18,7 +18,7 @@ def square(n):
     time.sleep(2)
     return n * n
 with coterie.Executor(1) as pool:
-    assert list(pool.map(square, range(70))) == [n * n for n in range(70)]
+    assert list(pool.map(square, range(45))) == [n * n for n in range(45)]
 """
 MAP = """
 import coterie, os, zlib
@@ -52,8 +52,9 @@ def cable(desk, state):
     run("ip", "link", "set", f"port{desk.pid}", state)
 
 
-@pytest.mark.parametrize(("route", "seconds"), [("jump", 300), ("master", 90), ("direct", 90)])
+@pytest.mark.parametrize(("route", "seconds"), [("jump", 300), ("master", 90), ("direct", 660)])
 def test_work_continues_after_an_outage_and_a_new_address(programs, route, seconds):
+    """The longest outage outlasts the cluster's memory of commands."""
     with behind_a_jump_host(programs, "lab1", "lab2", "lab3") as (desk, _, hosts), contextlib.ExitStack() as stack:
         def states():
             return {job["id"]: job["state"] for job in hosts[0].json("coterie gather list")["gathers"]}
@@ -93,7 +94,7 @@ def test_work_continues_after_an_outage_and_a_new_address(programs, route, secon
         outcomes = {name: (client.wait(TIMEOUT), desk.run(f"cat {name}.log").count("waiting up to")) for name, client in clients.items()}
         print(desk.run("tail *.log"))
         assert outcomes == dict.fromkeys(WORK, (0, 1))
-        assert (cancelled.wait(TIMEOUT), states()["cancelled"]) == (130, "cancelled")
+        assert (cancelled.wait(TIMEOUT), states()["cancelled"]) == (1, "cancelled")
         assert desk.run("sort began-pipe") == desk.run("seq 9"), "finished shards do not run again"
 
 
@@ -110,3 +111,13 @@ def test_a_transfer_on_a_slow_link_starves_no_other_command(programs, line):
                 times.append(time.monotonic() - before)
             assert (transfer.wait(0), transfer.stdout.read()) == (0, "")
         print(f"transfer {time.monotonic() - began:.0f} s; status: median {sorted(times)[len(times) // 2]:.1f} s, longest {max(times):.1f} s")
+
+
+def test_an_attached_job_does_not_wait_long_for_a_stopped_cluster(programs):
+    with behind_a_jump_host(programs, "lab1") as (desk, *_):
+        desk.run("coterie up --detach --hosts lab1")
+        with running(desk, "coterie scatter --index 2 --parallel 2 --leaf 'sleep ${COTERIE_SHARD}000; echo first' 2>&1") as client:
+            assert client.stdout.readline() == "first\n"
+            desk.run("coterie down")
+            said = client.communicate(timeout=TIMEOUT)[0]
+        assert (client.returncode, "its nodes are stopped" in said, "up --detach --name coterie" in said) == (6, True, True), said

@@ -16,7 +16,7 @@ KEY = ".local/state/coterie/logins/coterie.key"
 OWN_TOOLS = """
 set -e
 python3 -m venv --without-pip env
-echo 'export PATH=$HOME/env/bin:$PATH' >.bashrc
+echo 'export PATH=$HOME/env/bin:$PATH; umask 077' >.bashrc
 printf '#!/bin/sh\\necho own gzip\\n' >env/bin/gzip; cp env/bin/gzip env/bin/coterie; chmod +x env/bin/*[pe]
 site=$(python3 -m site --user-site); mkdir -p $site data; echo 'print("personal")' >$site/personal.py
 """
@@ -54,9 +54,9 @@ def test_jobs_have_the_owners_environment_and_nobody_else_gets_at_it(programs):
         desk.run(CACHED)
 
         assert "jobs find these" not in desk.attempt(AGAIN + " --login-env").stderr
-        line = "gzip; python3 -c 'import sys; print(sys.prefix)'; /usr/bin/python3 -m personal; echo ~ $USER; echo 1 >>~/data/count"
+        line = "gzip; python3 -c 'import sys; print(sys.prefix)'; /usr/bin/python3 -m personal; echo ~ $USER $(umask); echo 1 >>~/data/count"
         expected = desk.run(f"ssh lab1 {shlex.quote(line)}")
-        assert expected == "own gzip\n/home/ada/env\npersonal\n/home/ada ada\n"
+        assert expected == "own gzip\n/home/ada/env\npersonal\n/home/ada ada 0077\n"
         for flags in ("", "--strict", "--strict --cache-setup --setup true", "--here"):
             assert desk.run(job(line, flags)) == expected, flags
         assert desk.run(job("true", "--merge gzip") + "; wc -l <data/count") == "own gzip\n5\n"

@@ -151,7 +151,7 @@ def test_dropped_logins_are_repeated_and_refused_ones_are_not(programs):
         assert "MaxStartups" in gate.run("cat /tmp/sshd.log", "root")
         assert desk.run("ls -A open") == ""
 
-        desk.run("echo >.ssh/authorized_keys")
+        desk.run("echo >.ssh/authorized_keys; printf 'ControlMaster auto\\nControlPath /tmp/%%h\\nControlPersist 1h\\n' >>.ssh/config")
         desk.run("coterie up --detach --hosts lab1", code=1, says=["Permission denied"])
         until("sshd has logged the refusal", lambda: "authenticating user ada" in gate.run("cat /tmp/sshd.log", "root"))
         assert gate.run("grep -c 'authenticating user ada' /tmp/sshd.log", "root") == "1\n"

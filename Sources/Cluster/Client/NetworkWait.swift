@@ -10,6 +10,8 @@ package struct NetworkWait {
         case reconnect
         /// Tell the user. Comes once in each outage.
         case report
+        /// Tell the user that hosts answer, and their nodes do not. The usual deadlines apply.
+        case reportRefusal
         /// Keep the waiting requests from timing out.
         case extendDeadlines
         case giveUp
@@ -20,14 +22,23 @@ package struct NetworkWait {
 
     package let limit: TimeSpan
     private var silentSeconds: Int64 = 0
+    private var refusedSeconds: Int64 = 0
 
     package init(limit: TimeSpan = Limits.networkWait) { self.limit = limit }
 
     package var isLost: Bool { silentSeconds >= NetworkWait.lossSeconds }
 
-    package mutating func heard() { silentSeconds = 0 }
+    package mutating func heard() {
+        silentSeconds = 0
+        refusedSeconds = 0
+    }
 
-    package mutating func tick() -> [Action] {
+    package mutating func tick(isRefused: Bool = false) -> [Action] {
+        guard !isRefused else {
+            silentSeconds = 0
+            refusedSeconds += 1
+            return refusedSeconds == NetworkWait.reconnectSeconds ? [.reportRefusal] : []
+        }
         silentSeconds += 1
         guard isLost else { return silentSeconds == NetworkWait.reconnectSeconds ? [.reconnect] : [] }
         guard TimeSpan.seconds(silentSeconds) < limit else { return [.giveUp] }

@@ -47,13 +47,21 @@ final class NetworkWatch {
 
     private func tick(since: MonotonicTime) {
         let requests: [PendingRequest] = engine.everyone.filter { $0.waitsForNetwork && !$0.isAbandoned }
-        guard !requests.isEmpty else { return }
+        guard !requests.isEmpty else {
+            // Later work gets a wait of its own.
+            if wait.isLost { wait.heard() }
+            return
+        }
         tickLater()
-        guard book.hasAnswered, !book.isRefused else { return wait.heard() }
-        for action in wait.tick() + (loop.now - since > NetworkWatch.standstill ? [.extendDeadlines] : []) {
+        guard book.hasAnswered, book.renewal?.isUnderWay != true else { return wait.heard() }
+        for action in wait.tick(isRefused: book.isRefused)
+            + (loop.now - since > NetworkWatch.standstill ? [.extendDeadlines] : [])
+        {
             switch action {
             case .reconnect: engine.reconnect()
             case .report: report("the cluster cannot be reached; waiting up to \(wait.limit) for the network")
+            case .reportRefusal:
+                report("waiting for the cluster: its nodes are stopped, or its hosts refuse the connection")
             case .extendDeadlines:
                 lastOutage = loop.now
                 for request in requests { request.restartTimeout(at: loop.now) }

@@ -28,6 +28,9 @@ extension Agent {
                 sessionPath: recorded.map { String(decoding: $0, as: UTF8.self) } ?? environmentVariable("PATH") ?? "",
                 replacesUsualPath: pod.hasLoginEnvironment)
         }
+        if pod.hasLoginEnvironment, let hosted, let text = try? readFile(hosted + "/session-umask", limit: 16) {
+            access.umask = UInt16(String(decoding: text, as: UTF8.self), radix: 8).map { String($0, radix: 8) }
+        }
         if hosted != nil, job != nil && !isOwners || pod.here == nil && core.hasLoginEnvironment {
             // ssh takes the home directory from the user database, and other programs from HOME.
             let listed: String? = getpwuid(geteuid()).map { String(cString: $0.pointee.pw_dir) }

@@ -76,7 +76,7 @@ struct HostBootstrap: Sendable {
     }
 
     private static let steps: String = #"""
-        umask 022; made=; new=; link=; uid=$(id -u); usual=/var/tmp/coterie-$uid;
+        export COTERIE_SESSION_UMASK="$(umask)"; umask 022; made=; new=; link=; uid=$(id -u); usual=/var/tmp/coterie-$uid;
         mine() { [ -d "$1" ] && [ -O "$1" ] && [ ! -L "$1" ]; };
         fail() {
             [ -z "$new" ] || rm -rf -- "$new";

@@ -175,6 +175,8 @@ package final class HostSession {
         try node.merge(order.list)
         if let login = order.login { try OwnerLogin.store(login, in: node) }
         try writeFileDurably(node.directory + "/session-path", Array((environment("PATH") ?? "").utf8), mode: 0o600)
+        try writeFileDurably(
+            node.directory + "/session-umask", Array((environment("COTERIE_SESSION_UMASK") ?? "").utf8), mode: 0o600)
         _ = try await node.exchangeList(client)
         let autostart: Autostart = Autostart(node: node, loop: loop)
         do {

@@ -4,7 +4,7 @@
 //     coterie             a link to the program that last ran the node, and runs it after a reboot
 //     autostart           exists while the node starts with its host (``Autostart``)
 //     keeper.lock         locked by the ``HostKeeper``, with its process id
-//     session-path        the PATH of the owner's ssh session, for jobs
+//     session-path        the PATH of the owner's ssh session, for jobs; session-umask has its umask
 //     data/environment    the agent's environment, for a start after a reboot
 //     data/hosts.json     the ``HostList``; members.json has the full members, also those that `up` did not start
 //     data/login.*        the owner's login (``HostedCluster``)

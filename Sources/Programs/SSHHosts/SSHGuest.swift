@@ -16,8 +16,9 @@ package enum SSHGuest {
     private static let programVariable: String = "COTERIE_SSH_PROGRAM"
     private static let optionsVariable: String = "COTERIE_SSH_OPTIONS"
 
+    /// With `ControlPersist`, ssh hides the messages about a jump host, and a refusal there would look like a dropped login.
     static func options(usesMasters: Bool) -> [String] {
-        ["-oControlMaster=no"] + (usesMasters ? [] : ["-oControlPath=none"])
+        ["-oControlMaster=no", "-oControlPersist=no"] + (usesMasters ? [] : ["-oControlPath=none"])
     }
 
     /// The environment for an ssh that starts further ones. Nil if the link cannot be made.

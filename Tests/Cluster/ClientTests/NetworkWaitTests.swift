@@ -2,6 +2,11 @@ import Client
 import Testing
 
 @Suite struct NetworkWaitTests {
+    @Test func aStoppedClusterExtendsNoDeadline() {
+        var wait = NetworkWait()
+        #expect((0..<200).flatMap { _ in wait.tick(isRefused: true) } == [.reportRefusal])
+    }
+
     @Test func eachOutageIsReportedOnceAndLastsAnHour() {
         var wait = NetworkWait()
         for _ in 0..<2 {

@@ -40,7 +40,7 @@ extension HostsPlan {
         guard unknown.isEmpty else {
             throw CoterieError(
                 .failed, "nothing was started, because of \(unknown.names)",
-                hint: "a cluster is founded only if every host can take part, and none has its data")
+                hint: "no data was changed; correct that, and run this command again")
         }
         guard let founder = hosts.firstIndex(where: { !$0.isWorker }) else {
             throw CoterieError(.badInput, "workers alone cannot form a cluster", hint: "name a host with --hosts")

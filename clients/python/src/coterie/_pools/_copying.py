@@ -102,7 +102,7 @@ class Copying:
             return
         if in_globals > in_call:
             value = f"{_name_of_largest(function.globals.values(), function.globals)} among the globals"
-            remedy = "use it in an initializer=, so that workers keep it, or submit the calls with one map()"
+            remedy = "submit the calls with one map(), or use it in an initializer=, whose workers keep it and miss your later edits"
         else:
             value = f"{_name_of_largest(_contents(carried), vars(sys.modules['__main__']).copy())} in the callable or its arguments"
             remedy = "let an initializer= store it in a global, or let each call take many items"
