@@ -1,4 +1,4 @@
-"""Runs the command with which README.md opens, exactly as written there, and compares its output with plain grep's."""
+"""Runs the first job for hosts in README.md, exactly as written there, and compares its output with plain grep's."""
 
 import random
 import re
@@ -20,11 +20,12 @@ CASES = {
 }
 
 
-def opening_command() -> str:
-    found = re.search(r"(?m)^[ $]*(coterie scatter (?:.*\\\n)*.*)", Path(ROOT, "README.md").read_text(encoding="utf-8"))
+def hosts_command() -> str:
+    section = Path(ROOT, "README.md").read_text(encoding="utf-8").partition("## Run on your hosts")[2]
+    found = re.search(r"(?m)^[ $]*(coterie scatter (?:.*\\\n)*.*)", section)
     parts = [GREP, "< access.log", "> errors.log"]
     if not found or not all(part in found[1] for part in parts):
-        raise Failure(f"the first `coterie scatter` command of README.md must contain: {', '.join(parts)}")
+        raise Failure(f"the first `coterie scatter` command for hosts in README.md must contain: {', '.join(parts)}")
     return found[1]
 
 
@@ -45,5 +46,5 @@ def check(host: Host, case: str) -> None:
     host.run(f"{GREP} < access.log > expected.log; test $(wc -l < expected.log) = {matches}")
     if case == COMPRESSED:
         host.run("gzip access.log && mv access.log.gz access.log")
-    host.run(opening_command())
+    host.run(hosts_command())
     host.run("cmp expected.log errors.log")
