@@ -8,8 +8,6 @@ from cluster import until
 from ssh_desk import behind_a_jump_host, python, running
 from ssh_lab import TIMEOUT, run
 
-pytestmark = pytest.mark.long
-
 WAIT = "until test -e /home/ada/offline; do sleep 0.5; done"
 POOL = """
 import coterie, time
@@ -52,6 +50,7 @@ def cable(desk, state):
     run("ip", "link", "set", f"port{desk.pid}", state)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("route", "seconds"), [("jump", 300), ("master", 90), ("direct", 660)])
 def test_work_continues_after_an_outage_and_a_new_address(programs, route, seconds):
     """The longest outage outlasts the cluster's memory of commands."""
@@ -98,6 +97,7 @@ def test_work_continues_after_an_outage_and_a_new_address(programs, route, secon
         assert desk.run("sort began-pipe") == desk.run("seq 9"), "finished shards do not run again"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("line", [python(MAP), "coterie scatter --leaf cat <data | cmp - data"], ids=["map", "scatter"])
 def test_a_transfer_on_a_slow_link_starves_no_other_command(programs, line):
     with behind_a_jump_host(programs, "lab1", "lab2", "lab3") as (desk, *_):
@@ -113,6 +113,7 @@ def test_a_transfer_on_a_slow_link_starves_no_other_command(programs, line):
         print(f"transfer {time.monotonic() - began:.0f} s; status: median {sorted(times)[len(times) // 2]:.1f} s, longest {max(times):.1f} s")
 
 
+@pytest.mark.long
 def test_an_attached_job_does_not_wait_long_for_a_stopped_cluster(programs):
     with behind_a_jump_host(programs, "lab1") as (desk, *_):
         desk.run("coterie up --detach --hosts lab1")
@@ -121,3 +122,10 @@ def test_an_attached_job_does_not_wait_long_for_a_stopped_cluster(programs):
             desk.run("coterie down")
             said = client.communicate(timeout=TIMEOUT)[0]
         assert (client.returncode, "its nodes are stopped" in said, "up --detach --name coterie" in said) == (6, True, True), said
+
+
+def test_a_first_connection_does_not_wait_for_the_network(programs):
+    with behind_a_jump_host(programs, "lab1") as (desk, *_):
+        desk.run("coterie up --detach --hosts lab1")
+        desk.firewall("-I OUTPUT -o eth0 -p tcp -j REJECT --reject-with tcp-reset")
+        desk.run("coterie scatter --index 1 --leaf true", code=3, says=["check the network with: ssh lab1 true"])
