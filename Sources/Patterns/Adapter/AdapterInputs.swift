@@ -36,6 +36,7 @@ final class AdapterInputs {
     private let source: RecordSource
     private let loop: EventLoop
     private let checkpoints: CheckpointFile
+    private let outputs: OutputHistory
     let findings: AdapterFindings
     private let report: Report
     /// The open groups.
@@ -60,13 +61,14 @@ final class AdapterInputs {
 
     init(
         loop: EventLoop, options: RecordAdapterOptions, source: RecordSource, checkpoints: CheckpointFile,
-        findings: AdapterFindings, report: @escaping Report
+        outputs: OutputHistory, findings: AdapterFindings, report: @escaping Report
     ) {
         self.findings = findings
         self.loop = loop
         self.options = options
         self.source = source
         self.checkpoints = checkpoints
+        self.outputs = outputs
         self.report = report
         reports = (loop.now, 0, 0)
         // A group needs a descriptor for its output, and usually one or two for inputs.
@@ -230,8 +232,17 @@ final class AdapterInputs {
     func openOutput(of group: AdapterGroup) throws(CoterieError) -> Bool {
         if let output = group.output, output.isInPlace { return false }
         group.output = nil
-        group.output = try AppendedOutput(path: group.path) { recordedLengths.removeValue(forKey: $0) }
+        // Opening cuts off what a crash has left beyond the checkpoints, so it comes before any renaming.
+        let found = try AppendedOutput(path: group.path) { recordedLengths.removeValue(forKey: $0) }
+        let isRenamed: Bool = try outputs.prepareToContinue(outputOf: group.name, head: found.head)
+        group.output = isRenamed ? try AppendedOutput(path: group.path, recorded: { _ in nil }) : found
         return true
+    }
+
+    /// The content of a Prometheus output, if the adapter can continue it.
+    func earlierSeries(of group: AdapterGroup) throws(CoterieError) -> [UInt8] {
+        let content: [UInt8] = readPrefix(ofFile: group.path, limit: 16 << 20)
+        return try outputs.prepareToContinue(outputOf: group.name, head: content) ? [] : content
     }
 
     // MARK: - Reading

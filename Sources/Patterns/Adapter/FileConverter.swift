@@ -42,6 +42,7 @@ final class FileConverter: AdapterEngine {
     private let options: RecordAdapterOptions
     private let method: Method
     private let checkpoints: CheckpointFile
+    private let outputs: OutputHistory
     private let findings: AdapterFindings
     private let report: Report
     private let timer: LoopTimer
@@ -65,13 +66,14 @@ final class FileConverter: AdapterEngine {
 
     init(
         loop: EventLoop, options: RecordAdapterOptions, method: Method, checkpoints: CheckpointFile,
-        findings: AdapterFindings, report: @escaping Report
+        outputs: OutputHistory, findings: AdapterFindings, report: @escaping Report
     ) {
         self.findings = findings
         self.loop = loop
         self.options = options
         self.method = method
         self.checkpoints = checkpoints
+        self.outputs = outputs
         self.report = report
         timer = LoopTimer(loop: loop)
         let settings: String = "\(options.work) \(options.reading) \(options.series) \(options.shape)"
@@ -87,15 +89,9 @@ final class FileConverter: AdapterEngine {
     /// the same content. It is keyed by name and not by inode, because one file may have several names.
     private func checkpoint(_ file: FoundFile) -> Checkpoint {
         Checkpoint(
-            file: FileConverter.key(file.name), offset: file.stamp.size, headLength: 0, headChecksum: recipe,
+            file: FileIdentity(name: file.name), offset: file.stamp.size, headLength: 0, headChecksum: recipe,
             output: file.identity, outputOffset: file.stamp.changed, modified: file.stamp.modified,
             name: lastComponent(file.name))
-    }
-
-    /// The checkpoint key for a name: its FNV-1a hash as the inode number, with a device number that no real file has.
-    private static func key(_ name: String) -> FileIdentity {
-        FileIdentity(
-            device: .max, inode: name.utf8.reduce(0xCBF2_9CE4_8422_2325) { ($0 ^ UInt64($1)) &* 0x100_0000_01B3 })
     }
 
     /// Converts a checkpoint of an earlier release, which was keyed by the input's device and inode instead of its
@@ -108,7 +104,7 @@ final class FileConverter: AdapterEngine {
     }
 
     func isUnchanged(_ file: FoundFile) -> Bool {
-        let key: FileIdentity = FileConverter.key(file.name)
+        let key: FileIdentity = FileIdentity(name: file.name)
         return (faulty[key] ?? checkpoints.checkpoints[key]) == checkpoint(file)
     }
 
@@ -133,10 +129,10 @@ final class FileConverter: AdapterEngine {
             order.append(file.name)
         }
         candidates = next
-        let present: Set<FileIdentity> = Set(found.lazy.map { FileConverter.key($0.name) })
+        let present: Set<FileIdentity> = Set(found.lazy.map { FileIdentity(name: $0.name) })
         checkpoints.remove { !present.contains($0) }
         faulty = faulty.filter { present.contains($0.key) }
-        warnings = warnings.filter { present.contains(FileConverter.key($0.key)) }
+        warnings = warnings.filter { present.contains(FileIdentity(name: $0.key)) }
         pump()
     }
 
@@ -275,6 +271,7 @@ final class FileConverter: AdapterEngine {
         }
         do throws(CoterieError) {
             if let error { throw error }
+            try outputs.prepareToReplace(outputOf: input.name)
             try ReplacedOutput.commit(path)
         } catch {
             ReplacedOutput.discard(path)

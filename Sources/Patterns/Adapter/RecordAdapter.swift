@@ -89,24 +89,25 @@ public final class RecordAdapter: SuppliedContainer, ProgressSource {
         }
         let checkpoints = try CheckpointFile(path: options.out + "/.coterie-adapter.checkpoints")
         self.checkpoints = checkpoints
+        let outputs = try OutputHistory(options: options, checkpoints: checkpoints, report: report)
         switch options.work {
         case .records(let from, let to) where options.isReport:
             let conversion = ReportConversion(from: from, to: to, options: options)
             engine = FileConverter(
-                loop: loop, options: options, method: .builtIn(conversion), checkpoints: checkpoints,
+                loop: loop, options: options, method: .builtIn(conversion), checkpoints: checkpoints, outputs: outputs,
                 findings: findings, report: report)
         case .records(let from, let to):
             engine = RecordConverter(
-                loop: loop, options: options, from: from, to: to, checkpoints: checkpoints, findings: findings,
-                report: report)
+                loop: loop, options: options, from: from, to: to, checkpoints: checkpoints, outputs: outputs,
+                findings: findings, report: report)
         case .filter(let command):
             engine = RecordFilter(
-                loop: loop, options: options, command: command, checkpoints: checkpoints, findings: findings,
-                report: report)
+                loop: loop, options: options, command: command, checkpoints: checkpoints, outputs: outputs,
+                findings: findings, report: report)
         case .convert(let command):
             engine = FileConverter(
-                loop: loop, options: options, method: .command(command), checkpoints: checkpoints, findings: findings,
-                report: report)
+                loop: loop, options: options, method: .command(command), checkpoints: checkpoints, outputs: outputs,
+                findings: findings, report: report)
         }
         scan()
         rescanTimer.start(every: .milliseconds(900)) { [weak self] in

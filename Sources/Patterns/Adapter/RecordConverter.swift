@@ -22,7 +22,7 @@ final class RecordConverter: AdapterEngine {
 
     init(
         loop: EventLoop, options: RecordAdapterOptions, from: RecordSource, to: RecordForm, checkpoints: CheckpointFile,
-        findings: AdapterFindings, report: @escaping Report
+        outputs: OutputHistory, findings: AdapterFindings, report: @escaping Report
     ) {
         self.loop = loop
         self.to = to
@@ -31,7 +31,8 @@ final class RecordConverter: AdapterEngine {
         delimiter = options.outDelimiter
         wanted = options.wantedFields
         inputs = AdapterInputs(
-            loop: loop, options: options, source: from, checkpoints: checkpoints, findings: findings, report: report)
+            loop: loop, options: options, source: from, checkpoints: checkpoints, outputs: outputs,
+            findings: findings, report: report)
         again = LoopTimer(loop: loop)
     }
 
@@ -100,7 +101,8 @@ final class RecordConverter: AdapterEngine {
         let replaces = RecordWriter.replaces(to)
         if replaces {
             if group.writer == nil || input.isReplacement {
-                let existing: [UInt8] = input.isReplacement ? [] : readPrefix(ofFile: group.path, limit: 16 << 20)
+                let earlier: [UInt8] = try inputs.earlierSeries(of: group)
+                let existing: [UInt8] = input.isReplacement ? [] : earlier
                 group.writer = RecordWriter(form: to, existing: existing, options: series, wanted: wanted)
             }
         } else if try inputs.openOutput(of: group) || group.writer == nil {
@@ -119,7 +121,8 @@ final class RecordConverter: AdapterEngine {
         }
         for note in writer.notes.take() { inputs.tell("\(group.path): \(note)") }
         if hasRecords {
-            inputs.findings.set(fault: writer.missingFields.map { "\(input.file.path): \($0)" }, of: group.name)
+            let fault: String? = writer.missingFields ?? writer.missingColumns
+            inputs.findings.set(fault: fault.map { "\(input.file.path): \($0)" }, of: group.name)
         }
         if replaces {
             if hasRecords || input.isReplacement { try ReplacedOutput.write(group.path, writer.whole) }

@@ -24,7 +24,7 @@ final class RecordFilter: AdapterEngine {
 
     init(
         loop: EventLoop, options: RecordAdapterOptions, command: String, checkpoints: CheckpointFile,
-        findings: AdapterFindings, report: @escaping Report
+        outputs: OutputHistory, findings: AdapterFindings, report: @escaping Report
     ) {
         self.loop = loop
         self.command = command
@@ -32,7 +32,8 @@ final class RecordFilter: AdapterEngine {
         var options = options
         options.reading.checksEncoding = false
         inputs = AdapterInputs(
-            loop: loop, options: options, source: .lines, checkpoints: checkpoints, findings: findings, report: report)
+            loop: loop, options: options, source: .lines, checkpoints: checkpoints, outputs: outputs,
+            findings: findings, report: report)
     }
 
     func reconcile(_ found: [FoundFile]) {

@@ -87,6 +87,27 @@ public struct RecordTemplate: Hashable, Sendable {
         parts.compactMap { if case .value(let place) = $0, !place.field.isEmpty { place.field } else { nil } }
     }
 
+    /// A text for each part, which together identify the template.
+    var words: [String] {
+        parts.map {
+            switch $0 {
+            case .text(let text): text
+            case .value(let place): "{\(place.field):\(place.escape?.rawValue ?? "")}"
+            }
+        }
+    }
+
+    /// False if the beginning of an output lacks the template's literal texts. Values can contain anything, even line
+    /// feeds, so true proves nothing.
+    func mayHaveWritten(_ head: [UInt8]) -> Bool {
+        var rest: ArraySlice<UInt8> = head[...]
+        for case (let index, .text(let text)) in parts.enumerated() {
+            guard let found = rest.firstRange(of: text.utf8), index > 0 || found.lowerBound == 0 else { return false }
+            rest = rest[found.upperBound...]
+        }
+        return true
+    }
+
     /// Appends the record's line and a line feed. Fields that the record lacks are empty.
     func append(_ record: AdapterRecord, to out: inout [UInt8], notes: inout Notes) {
         for part in parts {

@@ -64,6 +64,13 @@ struct RecordWriter {
         return "no record has the field\(unseen.count == 1 ? "" : "s") \(unseen.joined(separator: ", "))"
     }
 
+    /// Names the fields that were left out of a CSV output. Nil if there are none.
+    var missingColumns: String? {
+        guard !omitted.isEmpty else { return nil }
+        return "the output has no column for \(omitted.prefix(10).joined(separator: ", ")); "
+            + "name the columns with --field"
+    }
+
     /// True if ``whole`` replaces the output; false if records are appended to it.
     static func replaces(_ form: RecordForm) -> Bool { if case .prometheus = form { true } else { false } }
 

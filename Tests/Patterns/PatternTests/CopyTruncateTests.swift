@@ -54,9 +54,11 @@ struct CopyTruncateTests {
                 loop: test.loop, target: try LogTarget(text: "tcp://127.0.0.1:1"), sink: sink,
                 checkpoints: try CheckpointFile(path: nil), pod: "p", spoolLimit: 1 << 20, multiline: nil,
                 report: test.report)
+            let options = RecordAdapterOptions(files, output, try .formats("lines", "template:{}"))
             converter = RecordConverter(
-                loop: test.loop, options: RecordAdapterOptions(files, output, try .formats("lines", "template:{}")),
-                from: .lines, to: try RecordForm(text: "template:{}"), checkpoints: checkpoints,
+                loop: test.loop, options: options, from: .lines, to: try RecordForm(text: "template:{}"),
+                checkpoints: checkpoints,
+                outputs: try OutputHistory(options: options, checkpoints: checkpoints, report: test.report),
                 findings: AdapterFindings(
                     writers: WriterWatch(loop: test.loop, includesSubdirectories: false),
                     account: .init("out", unit: "records"), report: test.report),
