@@ -21,14 +21,14 @@ final class CommandLauncher: JobLauncher {
     }
 
     private final class Process: JobProcess {
-        let scratch: String
+        let scratch: JobScratch
         let mark: String
         var child: ChildCommand?
         var errors: CommandErrors?
         let memory: MemoryWatch = MemoryWatch()
         let report: Report
 
-        init(scratch: String, mark: String, report: @escaping Report) {
+        init(scratch: JobScratch, mark: String, report: @escaping Report) {
             self.report = report
             self.scratch = scratch
             self.mark = mark
@@ -37,28 +37,26 @@ final class CommandLauncher: JobLauncher {
         var tree: ProcessTree { ProcessTree(leader: child?.processID ?? -1, mark: mark) }
         func signal(_ number: Int32) { child?.signal(number) }
 
-        func discard() {
-            guard let failure = removeRecursively(scratch) else { return }
-            report("worker: \(failure); remove the scratch directory \(scratch) by hand")
-        }
+        func discard() { scratch.remove(report: report) }
     }
 
     func launch(_ job: ReservedJob, ended: @escaping (JobExit) -> Void) throws(CoterieError) -> any JobProcess {
         let process = Process(
-            scratch: try makeScratch(in: options.scratch), mark: "\(mark)/\(job.lease)", report: report)
+            scratch: try JobScratch(in: options.scratch), mark: "\(mark)/\(job.lease)", report: report)
         do throws(CoterieError) {
-            let path = process.scratch + "/item"
+            let path = process.scratch.path + "/item"
             let item = try writeItem(path, job.body)
             defer { Glibc.close(item) }
             process.child = try ChildCommand(
                 loop: loop, words: commandWords(options.command),
                 environment: [
-                    "WORK_ITEM_FILE": path, "WORK_RESULT_FILE": process.scratch + "/" + CommandLauncher.resultName,
+                    "WORK_ITEM_FILE": path, "WORK_RESULT_FILE": process.scratch.path + "/" + CommandLauncher.resultName,
                     "COTERIE_TUBE": job.tube, "COTERIE_ITEM": "\(job.id)", "COTERIE_NODE": options.node,
                     "COTERIE_ATTEMPT": "\(job.reserves)", "COTERIE_LEASE": "\(job.lease)",
                     ProcessTree.variable: process.mark,
                 ],
-                without: privateVariables, directory: options.directory ?? process.scratch, input: .descriptor(item),
+                without: privateVariables, directory: options.directory ?? process.scratch.path,
+                input: .descriptor(item),
                 output: .inherit, error: .pipe
             ) { [self] code in ended(exit(of: process, job: job.id, code: code)) }
         } catch {
@@ -79,13 +77,13 @@ final class CommandLauncher: JobLauncher {
         var exit = JobExit(code: code, standardError: process.errors?.finish() ?? [])
         exit.abnormalEnd = process.memory.abnormalEnd(code: code)
         guard code == 0 else { return exit }
-        let path = process.scratch + "/" + CommandLauncher.resultName
+        let path = process.scratch.path + "/" + CommandLauncher.resultName
         if access(path, F_OK) == 0 { exit.result = readPrefix(ofFile: path, limit: QueueLimits.resultBytes + 1) }
         if exit.result.count > QueueLimits.resultBytes {
             exit.abnormalEnd = .hopeless("its result is larger than \(QueueLimits.resultBytes) bytes")
         }
         if !hasWarned, options.directory == nil,
-            let name = directoryEntries(process.scratch).first(where: {
+            let name = directoryEntries(process.scratch.path).first(where: {
                 $0 != "item" && $0 != CommandLauncher.resultName
             })
         {

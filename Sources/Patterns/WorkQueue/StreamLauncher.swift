@@ -15,12 +15,15 @@ final class StreamLauncher: JobLauncher {
     private let options: WorkerOptions
     private let framing: StreamProcess.Framing
     private let mark: String
+    private let report: Report
     private var commands: [Command] = []
     private var started = 0
     private let exitTimer: LoopTimer
     private var onClosed: (() -> Void)?
 
-    init(loop: EventLoop, options: WorkerOptions, stream: WorkerOptions.Stream, mark: String) {
+    init(loop: EventLoop, options: WorkerOptions, stream: WorkerOptions.Stream, mark: String, report: @escaping Report)
+    {
+        self.report = report
         self.loop = loop
         self.options = options
         self.mark = mark
@@ -36,7 +39,7 @@ final class StreamLauncher: JobLauncher {
     private final class Command: JobProcess {
         let child: StreamProcess
         let tree: ProcessTree
-        let scratch: String?
+        let scratch: JobScratch?
         /// The callback for the end of the current job; nil while the command is idle.
         var ended: ((JobExit) -> Void)?
         var errors = OutputTail(limit: QueueLimits.standardErrorBytes)
@@ -44,7 +47,7 @@ final class StreamLauncher: JobLauncher {
         var isEnding = false
         var stall: CoterieError?
 
-        init(_ child: StreamProcess, mark: String, scratch: String?) {
+        init(_ child: StreamProcess, mark: String, scratch: JobScratch?) {
             self.child = child
             self.scratch = scratch
             tree = ProcessTree(leader: child.processID, mark: mark)
@@ -82,7 +85,7 @@ final class StreamLauncher: JobLauncher {
     private func start() throws(CoterieError) -> Command {
         started += 1
         let mark = "\(mark)/stream\(started)"
-        let scratch = options.directory == nil ? try makeScratch(in: options.scratch) : nil
+        let scratch = options.directory == nil ? try JobScratch(in: options.scratch) : nil
         let memory = MemoryWatch()
         var environment: [String: String] = ["COTERIE_NODE": options.node, ProcessTree.variable: mark]
         // Set the tube's name only if there is one tube. With several, the name would differ from job to job.
@@ -92,12 +95,12 @@ final class StreamLauncher: JobLauncher {
             var process = try ChildCommand.options(
                 words: commandWords(options.command),
                 environment: environment,
-                without: privateVariables, directory: options.directory ?? scratch)
+                without: privateVariables, directory: options.directory ?? scratch?.path)
             process.error = .pipe
             process.parentDeathSignal = SIGKILL
             child = try StreamProcess(loop: loop, options: process, framing: framing, sizeLimit: QueueLimits.bodyBytes)
         } catch {
-            if let scratch { removeRecursively(scratch) }
+            scratch?.remove(report: report)
             throw error
         }
         let command = Command(child, mark: mark, scratch: scratch)
@@ -125,7 +128,7 @@ final class StreamLauncher: JobLauncher {
 
     private func exited(_ command: Command, _ exit: StreamProcess.Exit, _ memory: MemoryWatch) {
         commands.removeAll { $0 === command }
-        if let scratch = command.scratch { removeRecursively(scratch) }
+        command.scratch?.remove(report: report)
         var end = JobExit(code: exit.status.shellCode, standardError: command.errors.bytes)
         if command.stall == nil, let abnormalEnd = memory.abnormalEnd(code: end.code) {
             end.abnormalEnd = abnormalEnd

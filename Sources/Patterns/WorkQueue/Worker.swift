@@ -81,7 +81,7 @@ public final class Worker: SuppliedContainer, ProgressSource {
             free(here)
         }
         if let stream = options.stream {
-            launcher = StreamLauncher(loop: loop, options: anchoredOptions, stream: stream, mark: mark)
+            launcher = StreamLauncher(loop: loop, options: anchoredOptions, stream: stream, mark: mark, report: report)
         } else {
             launcher = CommandLauncher(loop: loop, options: anchoredOptions, mark: mark, report: report)
         }
@@ -96,6 +96,7 @@ public final class Worker: SuppliedContainer, ProgressSource {
             throw CoterieError(
                 .badInput, "cannot work in \(directory): \(errnoText(errno))", hint: "name an existing directory")
         }
+        JobScratch.removeAbandoned(in: options.scratch, report: report)
         let ifKilled = options.holder == nil ? options.ifKilled : nil
         let watchman = try TreeGuard(loop: loop, mark: mark, ifKilled: ifKilled?.jobs(of: holder))
         watchman.watch(leader: nil)
