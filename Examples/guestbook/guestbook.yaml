@@ -34,7 +34,7 @@ spec:
       containers:
         - name: redis
           image: debian/redis:12
-          args: [--protected-mode, "no", --dir, /data, --appendonly, "yes"]
+          args: [--protected-mode, "no", --dir, /data, --appendonly, "yes", --appendfsync, always]
           ports: [{containerPort: 6379}]
           readinessProbe: {exec: {command: [redis-cli, ping]}, periodSeconds: 1}
           volumeMounts: [{name: data, mountPath: /data}]

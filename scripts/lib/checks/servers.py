@@ -1,4 +1,4 @@
-"""Runs Examples/servers on two nodes: nginx with a resolver, PostgreSQL with TLS and two claims, and Redis with Sentinel behind the
+"""Runs Examples/servers on three nodes: nginx with a resolver, PostgreSQL with TLS and two claims, and Redis with Sentinel behind the
 ambassador. The servers' own clients say whether they work. Needs root, and a network for the first run."""
 
 import json
@@ -29,6 +29,23 @@ if [ ! -s "$PGDATA/PG_VERSION" ]; then
 fi
 exec "$@"
 """
+
+
+def make_images(directory: str, names: list[str]) -> None:
+    install_packages("images")
+    recipes: dict[str, Any] = debian_images.IMAGES
+    recipes["postgres-password"] = {**recipes["postgres"], "files": {"usr/local/bin/start": (None, 0o755, START)}}
+    debian_images.make(directory, names)
+
+
+def add_certificate(client: Client) -> None:
+    """Makes the Secret postgres-tls."""
+    key, certificate = Path(client.directory, "tls.key"), Path(client.directory, "tls.crt")
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-subj", "/CN=postgres",
+                    "-keyout", key, "-out", certificate], check=True, capture_output=True, timeout=60)
+    client.run("apply", "-f", "-", stdin=json.dumps({
+        "apiVersion": "v1", "kind": "Secret", "metadata": {"name": "postgres-tls"}, "type": "kubernetes.io/tls",
+        "stringData": {"tls.key": key.read_text(), "tls.crt": certificate.read_text()}}))
 
 
 class Trial:
@@ -78,12 +95,7 @@ class Trial:
         self.expect("nginx finds a new pod", lambda: answers("each"), [f"back-{n} {front}" for n in range(3)], 60)
 
     def postgres(self) -> None:
-        key, certificate = Path(self.directory, "tls.key"), Path(self.directory, "tls.crt")
-        subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-subj", "/CN=postgres",
-                        "-keyout", key, "-out", certificate], check=True, capture_output=True, timeout=60)
-        self.coterie("apply", "-f", "-", text=json.dumps({
-            "apiVersion": "v1", "kind": "Secret", "metadata": {"name": "postgres-tls"}, "type": "kubernetes.io/tls",
-            "stringData": {"tls.key": key.read_text(), "tls.crt": certificate.read_text()}}))
+        add_certificate(self.client)
         self.apply("postgres")
 
         def query(sql: str, password: str = "example") -> str:
@@ -103,7 +115,7 @@ class Trial:
         def ask(pod: str, *words: str) -> str:
             if pod.startswith("sentinel"):
                 return self.coterie("exec", pod, "--", "redis-cli", "-p", "26379", "--no-auth-warning", "-a", "another", *words)
-            return self.coterie("exec", "app", "-c", "app", "--", "redis-cli", *([] if pod == "app" else ["-h", pod + ".redis"]), *words)
+            return self.coterie("exec", "app-0", "-c", "app", "--", "redis-cli", *([] if pod == "app" else ["-h", pod + ".redis"]), *words)
 
         def known(kind: str) -> list[list[str]]:
             return [sorted(re.findall(r"^ip\n(.*)", ask(f"sentinel-{n}", "sentinel", kind, "main"), re.M)) for n in range(3)]
@@ -120,7 +132,7 @@ class Trial:
         self.expect("both replicas get reads", lambda: readers()[1:], [True, True], 30)
         self.expect("FLUSHALL is denied", lambda: [ask("app", "flushall") == "OK", ask("redis-0", "get", "key")], [False, "before"])
         self.expect("a client needs the password", lambda: self.coterie(
-            "exec", "app", "-c", "app", "--", "env", "-u", "REDISCLI_AUTH", "redis-cli", "get", "key")[:6], "NOAUTH")
+            "exec", "app-0", "-c", "app", "--", "env", "-u", "REDISCLI_AUTH", "redis-cli", "get", "key")[:6], "NOAUTH")
         # A deleted master would be back before the Sentinels notice. This one stops answering for good.
         ask("redis-0", "client", "pause", "600000", "all")
         self.expect("a replica is promoted", lambda: ask("sentinel-0", "sentinel", "get-master-addr-by-name", "main").split()[0] in replicas, True, 90)
@@ -138,13 +150,10 @@ def main() -> int:
     with workspace() as directory:
         images = options.images or str(directory / "images")
         if not os.path.exists(images):
-            install_packages("images")
-            recipes: dict[str, Any] = debian_images.IMAGES
-            recipes["postgres-password"] = {**recipes["postgres"], "files": {"usr/local/bin/start": (None, 0o755, START)}}
-            debian_images.make(images, ["nginx", "redis", "postgres-password"])
+            make_images(images, ["nginx", "redis", "postgres-password"])
         if not options.only:
             return 0
-        with Cluster(options.binaries, 2, directory=directory) as cluster:
+        with Cluster(options.binaries, 3, directory=directory) as cluster:
             trial = Trial(cluster.client())
             try:
                 trial.coterie("image", "import", images)
