@@ -185,6 +185,29 @@ def test_waiting_clients_are_reset_when_their_pod_is_replaced(new_cluster):
 
 
 @pytest.mark.long
+def test_a_server_loses_only_the_connections_of_a_pod_that_is_given_up(new_cluster):
+    command = ["sh", "-c", f"until redis-cli -h server -p {PORT} blpop jobs 0; do sleep 1; done"]
+    with new_cluster(3, hosts=True) as cluster:
+        apply(cluster.client(), SERVICE, movable(pod("moved", None, command)))
+        victim = cluster.client().json("get", "pod", "moved-0")["spec"]["nodeName"]
+        survivor, other = cluster.others(victim)
+        client = cluster.client([survivor])
+        apply(client, server(survivor, REDIS), pod("bystander", other, command))
+
+        def blocked():
+            return {line.split()[0] for line in redis(client, "server", "client", "list").splitlines() if "cmd=blpop" in line}
+
+        before = until("both clients wait", lambda: len(found := blocked()) == 2 and found)
+        cluster.power_off(victim)
+        until("the replacement waits", lambda: blocked() - before)
+        # Keepalive probes would take a minute.
+        until("the old wait has ended", lambda: before - blocked(), 15)
+        # The proxy checks each connection every 5 s.
+        time.sleep(6)
+        assert len(before & blocked()) == 1
+
+
+@pytest.mark.long
 def test_waiting_clients_learn_of_a_dead_host_whose_pod_is_not_replaced(new_cluster):
     with new_cluster(3, hosts=True) as cluster:
         cluster.enter_bridge()

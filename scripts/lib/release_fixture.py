@@ -36,7 +36,7 @@ LEVEL_4_QUESTIONS = [f"gather show {job}" for job in (
 )]
 LEVEL_5_QUESTIONS = [f"gather show {job}" for job in ("samples", "upper", "joined", "traced")]
 # These change with time, with the directory, in a restore, or when the pods start again.
-VOLATILE = {"file", "status", "generation", "nodeName", "waiting", "nextAgeMilliseconds", "usage", "downNodes"}
+VOLATILE = {"file", "status", "generation", "nodeName", "waiting", "nextAgeMilliseconds", "usage", "downNodes", "podAddresses"}
 
 
 def stable(value: Any) -> Any:

@@ -35,6 +35,14 @@ extension NodeCore {
         var members: JSONMembers = list.objectValue ?? []
         let nodes = downNodes.map { (address: $0.key.description, pods: $0.value) }.sorted { $0.address < $1.address }
         members.items("downNodes", nodes.map { ["node": .string($0.address), "pods": .strings($0.pods)] })
+        if !nodes.isEmpty {
+            // A tunnel names its client by the pod's address, which a pod keeps when it moves.
+            let places: [JSONValue] = membership.members.sorted { $0.id < $1.id }.map { member in
+                let addresses: [String] = state.scheduling.pods(on: member.id).compactMap { $0.address?.description }
+                return ["node": .string(member.address.description), "addresses": .strings(addresses)]
+            }
+            members.items("podAddresses", places)
+        }
         members.flag("smallSegments", !fitness.verdict.narrowLinks.isEmpty)
         return .object(members)
     }

@@ -46,9 +46,10 @@ struct PodTunnels {
 }
 
 /// Serves a tunnel from another node. `connect` opens the connection to the local pod. `done` is called when both
-/// connections have ended.
+/// connections have ended. Both are reset once `isGivenUp` returns true for the client's pod and the tunnel's source.
 func serveTunnel(
     _ descriptor: Int32, firstBytes: [UInt8], loop: EventLoop, keys: Keyring,
+    isGivenUp: @escaping (_ client: CIDR, SocketAddress.Host) -> Bool,
     connect:
         @escaping (_ pod: String, UInt16, _ client: CIDR?, @escaping (Result<SecureStream, CoterieError>) -> Void) ->
         Void,
@@ -74,7 +75,14 @@ func serveTunnel(
             switch result {
             case .success(let pod):
                 secure.write([10])
-                secure.watchPeer()
+                // A client that seems given up already is alive, and only uses the address of a node that is down.
+                if let client = target.client, let source = stream.peerAddress, !source.isLoopback,
+                    !isGivenUp(client, source.host)
+                {
+                    secure.watchPeer { isGivenUp(client, source.host) }
+                } else {
+                    secure.watchPeer()
+                }
                 _ = Relay(secure, pendingA: pending, pod, sharesTurns: false, passesResets: true, done: done)
             case .failure(let error):
                 secure.write(Array(error.message.prefix(PodTunnel.lineBytes / 4).utf8) + [10])

@@ -383,7 +383,9 @@ public final class ServiceAmbassador: SuppliedContainer {
             return
         }
         tunnels += 1
-        serveTunnel(descriptor, firstBytes: bytes, loop: loop, keys: keys) { [weak self] pod, port, client, done in
+        serveTunnel(descriptor, firstBytes: bytes, loop: loop, keys: keys) { [weak self] client, host in
+            self?.table.hasGivenUp(client: client, from: host) ?? false
+        } connect: { [weak self] pod, port, client, done in
             guard let self else { return done(.failure(CoterieError(.unavailable, "the ambassador is ending"))) }
             connect(pod, port, from: client, timeout: .seconds(3), done: done)
         } done: { [weak self] in

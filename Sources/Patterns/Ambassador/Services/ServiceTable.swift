@@ -33,6 +33,8 @@ struct ServiceTable {
     private(set) var podNetwork: CIDR?
     /// The nodes that are down or out of reach, each with the pods that still wait for it.
     private var downNodes: [SocketAddress: Set<String>] = [:]
+    /// The addresses of the pods on each host. They are known only while a node is down.
+    private var podAddresses: [SocketAddress.Host: Set<UInt32>] = [:]
 
     init() {}
 
@@ -41,6 +43,11 @@ struct ServiceTable {
         for entry in document["downNodes"]?.arrayValue ?? [] {
             guard let node = entry["node"]?.stringValue.flatMap({ SocketAddress(text: $0) }) else { continue }
             downNodes[node] = Set((entry["pods"]?.arrayValue ?? []).compactMap(\.stringValue))
+        }
+        for entry in document["podAddresses"]?.arrayValue ?? [] {
+            guard let node = entry["node"]?.stringValue.flatMap({ SocketAddress(text: $0) }) else { continue }
+            let texts: [String] = (entry["addresses"]?.arrayValue ?? []).compactMap(\.stringValue)
+            podAddresses[node.host, default: []].formUnion(texts.compactMap { CIDR(text: $0)?.address })
         }
         for item in document["items"]?.arrayValue ?? [] {
             // Treat a pod's own address as a Service with only that pod. The pod is reachable while it runs, ready or
@@ -85,6 +92,12 @@ struct ServiceTable {
     /// Whether the cluster has taken the pod from its node, which is down. A pod that ends on a living node does not
     /// count: its connections end by themselves, after their last bytes.
     func hasGivenUp(_ pod: String, on node: SocketAddress) -> Bool { downNodes[node]?.contains(pod) == false }
+
+    /// The same for the client of a tunnel, of which only the pod's address and the node's host are known. The host
+    /// alone would not do, because several nodes may share it.
+    func hasGivenUp(client: CIDR, from host: SocketAddress.Host) -> Bool {
+        podAddresses[host]?.contains(client.address) == false && downNodes.keys.contains { $0.host == host }
+    }
 
     func isOutOfReach(_ pod: Pod) -> Bool { pod.node.map { downNodes[$0] != nil } ?? false }
 
