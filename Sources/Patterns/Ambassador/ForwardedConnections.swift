@@ -103,6 +103,8 @@ final class ForwardedConnections {
             tally.attemptFailed(error.message)
             guard attempts <= owner.limits.retries else {
                 owner.report("ambassador: \(error); given up after \(attempts) attempts")
+                // An orderly end would tell the app that a server has read to the end.
+                app.resetOnClose()
                 return close()
             }
             let hasTriedAll = attempts % max(route.addressCount, 1) == 0
