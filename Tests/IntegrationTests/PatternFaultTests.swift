@@ -78,25 +78,19 @@ extension Integration {
             }
         }
 
-        /// The checkpoint shows that the sidecar takes the lines for delivered, while they lie unread in the server's kernel.
-        /// There are two rounds, because a line is repeated twice however long its connections last.
+        /// The lines lie unread in the server's kernel. There are two rounds, because a line is repeated twice.
         @Test func linesThatAStalledServerHasNotReadAreSentAgain() async throws {
             try await python(
                 sidecarPrelude + """
-                    import glob
-                    def checkpoints(): return [open(name, 'rb').read() for name in glob.glob('spool/*.checkpoints')]
                     child = sidecar('--spool', 'spool')
                     connection = server.accept()[0]
                     for round in range(2):
-                        log.write(f'before {round}\\n')
-                        until(lambda: f'before {round}'.encode() in connection.recv(1 << 20, socket.MSG_PEEK))
-                        before = checkpoints()
                         log.write(''.join(f'line {round} {i}\\n' for i in range(20)))
-                        until(lambda: checkpoints() != before)
+                        until(lambda: f'line {round} 19'.encode() in connection.recv(1 << 20, socket.MSG_PEEK))
                         connection.close()
                         connection = server.accept()[0]
                     child.terminate()
-                    got = set(messages(connection))
+                    with connection: got = set(messages(connection))
                     missing = {f'line {round} {i}' for round in range(2) for i in range(20)} - got
                     assert not missing and child.wait() == 0, missing
                     """)

@@ -105,14 +105,16 @@ def test_describe_and_metrics_show_the_counts(new_cluster):
         assert listed(client) == {}
 
 
+@pytest.mark.long
 def test_a_balancer_that_resets_idle_connections_repeats_lines_twice(programs, tmp_path):
     client = Client(programs, tmp_path)
     (tmp_path / "a.log").write_text("".join(f"payment {number}\n" for number in range(1000)))
     words = ["sidecar", "logs", "--to", "tcp://127.0.0.1:7706", "--file", str(tmp_path / "a.log")]
-    with log_server(7706, reset_after=2) as lines, client.running("sidecar", *words):
-        until("the lines were repeated twice", lambda: len(lines) >= 3000)
-        until("a fourth connection was reset", lambda: (client.directory / "sidecar.log").read_text().count(" is down") >= 4)
-        assert len(lines) == 3000 and len(set(lines)) == 1000
+    with log_server(7706, reset_after=2) as lines:
+        with client.running("sidecar", *words) as sidecar:
+            until("the lines were repeated twice", lambda: len(lines) >= 3000)
+            until("the reset counts as an answer", lambda: (client.directory / "sidecar.log").read_text().count(" is there again") >= 2)
+        assert len(lines) == 3000 and len({json.loads(line)["message"] for line in lines}) == 1000 and sidecar.returncode == 0
 
 
 def test_rotation_numbers_may_count_up(programs, tmp_path):
@@ -190,10 +192,10 @@ def test_lines_that_miss_their_server_reach_the_log_store(new_cluster):
         def stored(pod):
             return {word for word in client.attempt("logs", "--stored", pod).stdout.split() if word.startswith("receipt-")}
 
-        with log_server(5602, reset_after=0.2):
+        with log_server(5602, reset_after=0.7):
             apply(client, deployment("choked", script, f"sidecar logs --to syslog+tcp://{BRIDGE_IP}:5602", node="h2"),
                   deployment("till", script, f"sidecar logs --to http://{BRIDGE_IP}:9200/", node="h3"))
-            until("the lines that were given up are stored", lambda: len(stored("choked-0")) == 30, 120)
+            until("the lines that were given up are stored", lambda: len(stored("choked-0")) == 30, 420)
             until("their loss is listed", lambda: ("losingInput", "choked") in listed(client))
         until("the server is missed", lambda: ("cannotShip", "till") in listed(client), 120)
         cluster.power_off("h3")

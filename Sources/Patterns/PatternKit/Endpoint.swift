@@ -76,6 +76,8 @@ package final class ConnectAttempt {
     private let endpoint: Endpoint
     private let timeout: TimeSpan
     private var done: ((Result<ByteStream, CoterieError>) -> Void)?
+    /// Whether one of the addresses has refused the connection.
+    package private(set) var wasRefused: Bool = false
 
     package init(
         loop: EventLoop, to endpoint: Endpoint, timeout: TimeSpan,
@@ -111,6 +113,7 @@ package final class ConnectAttempt {
             case .success(let stream):
                 if done == nil { stream.close() } else { finish(.success(stream)) }
             case .failure(let error):
+                if error == UVError(errno: ECONNREFUSED) { wasRefused = true }
                 if addresses.count > 1 {
                     connect(Array(addresses.dropFirst()))
                 } else {

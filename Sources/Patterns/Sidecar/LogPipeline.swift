@@ -53,6 +53,8 @@ final class LogPipeline {
     private struct Batch {
         var positions: [Position]
         var records: Int
+        /// The path of a file that was truncated without a copy, so that this batch cannot be read again.
+        var cutFile: String?
     }
 
     let target: LogTarget
@@ -140,10 +142,7 @@ final class LogPipeline {
     func close() -> Bool {
         let unsent: UInt64 = sources.flatMap(\.files).reduce(0) { $0 + max($1.size, $1.acknowledged) - $1.acknowledged }
         if onFinished != nil && unsent > 0 { report("sidecar: \(unsent) bytes of logs have not reached \(target)") }
-        if sink.owesBatches {
-            report("sidecar: the last lines before the connection broke may not have reached \(target)")
-        }
-        let isComplete: Bool = (onFinished == nil || unsent == 0) && !sink.owesBatches && !hasLoss && unreadable == nil
+        let isComplete: Bool = (onFinished == nil || unsent == 0) && !hasLoss && unreadable == nil
         onFinished = nil
         sink.close()
         sources = []
@@ -256,7 +255,8 @@ final class LogPipeline {
         var held: UInt64 = 0
         for file in source.files.reversed() where file.isGone {
             let size = file.size
-            if file.acknowledged >= size { continue }
+            // A file that is sent and only awaits its confirmation is no backlog.
+            if max(file.acknowledged, file.reported) >= size { continue }
             held += size - file.acknowledged
             if held > spoolLimit {
                 report(
@@ -377,6 +377,10 @@ final class LogPipeline {
             // The number of lines is unknown, because they are gone.
             account.fail("\(file.path) was cut before its last \(size - file.readOffset) bytes were read")
         }
+        for index in 0..<inFlight.count
+        where copy == nil && inFlight[index].positions.contains(where: { $0.file === file }) {
+            inFlight[index].cutFile = file.path
+        }
         file.restart()
         source.multiline?.forget(file: file.identity.inode)
         source.joiner.clear()
@@ -442,11 +446,14 @@ final class LogPipeline {
     // MARK: - Arrival
 
     private func arrived(_ count: Int) {
+        // Thousands of batches may arrive together, so save only the last position in each file.
+        var latest: [FileIdentity: Position] = [:]
         for _ in 0..<count {
             guard let batch = inFlight.popFirst() else { break }
             account.delivered += batch.records
-            for position in batch.positions { acknowledge(position) }
+            for position in batch.positions { latest[position.file.identity] = position }
         }
+        for position in latest.values { acknowledge(position) }
         onProgress?()
         checkFinished()
     }
@@ -465,7 +472,10 @@ final class LogPipeline {
 
     /// The connection broke: reads everything again that has not arrived.
     private func lost() {
-        inFlight = FIFO()
+        for path in Set(inFlight.takeAll().compactMap(\.cutFile)).sorted() {
+            report("sidecar: the last lines before \(path) was cut may not have reached \(target)")
+            account.fail("\(path) was cut before its last lines were confirmed")
+        }
         sentOfCopies = [:]
         for source in sources {
             source.joiner.clear()
@@ -483,12 +493,13 @@ final class LogPipeline {
     }
 
     private func checkFinished() {
-        guard isFinishing, inFlight.isEmpty, !sink.owesBatches, let onFinished else { return }
+        guard isFinishing, let onFinished else { return }
         let isAll = sources.allSatisfy { source in
             !source.hasOpenRecords
                 && source.files.allSatisfy { $0.buffer.isEmpty && $0.readOffset >= $0.size && $0.isUnchanged }
         }
         guard isAll else { return }
+        guard inFlight.isEmpty else { return sink.flush() }
         self.onFinished = nil
         onFinished()
     }

@@ -82,12 +82,10 @@ public final class LogSidecar: SuppliedContainer, ProgressSource {
             let sink: any LogSink
             switch target.kind {
             case .syslog, .lines:
-                let stream = StreamLogSink(loop: loop, target: target, seed: system.next(), report: report)
-                if node != nil {
-                    stream.checksReading = true
-                    stream.onGivenUp = { [weak self] in self?.store($0) }
-                }
-                sink = stream
+                let store: ([LogRecord]) -> Void = { [weak self] in self?.store($0) }
+                sink = StreamLogSink(
+                    loop: loop, target: target, grace: options.grace, seed: system.next(),
+                    store: node == nil ? nil : store, report: report)
             case .cluster:
                 guard let client = node else {
                     throw CoterieError(

@@ -27,17 +27,19 @@ def pod(name: str, target: str) -> str:
     return json.dumps({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {"initContainers": [sidecar], "containers": [app]}})
 
 
-def read(connection: socket.socket, numbers: set[int], seconds: float) -> None:
-    """Reads for at least this long, and until a line has come that is newer than all before."""
-    newest, end, rest = max(numbers, default=-1), time.monotonic() + seconds, b""
-    has_advanced = False
-    while not has_advanced or time.monotonic() < end:
-        if not (data := connection.recv(READ_BYTES)):
-            raise Failure("the sidecar has closed a working connection")
-        found = [int(number) for number in LINE.findall(rest + data)]
-        numbers.update(found)
-        has_advanced = has_advanced or max(found, default=newest) > newest
-        rest = (rest + data)[-LONGEST_LINE_BYTES:]
+def read(listener: socket.socket, numbers: set[int], seconds: float) -> socket.socket:
+    """Reads for at least this long, and until a line has come that is newer than all before. Returns a connection with unread lines."""
+    newest, end = max(numbers, default=-1), time.monotonic() + seconds
+    while True:
+        connection, rest = listener.accept()[0], b""
+        connection.settimeout(TIMEOUT)
+        while connection.recv(1, socket.MSG_PEEK):
+            if max(numbers, default=-1) > newest and time.monotonic() >= end:
+                return connection
+            data = rest + connection.recv(READ_BYTES)
+            numbers.update(int(number) for number in LINE.findall(data))
+            rest = data[-LONGEST_LINE_BYTES:]
+        connection.close()
 
 
 def serve(port: int, restarts: int) -> set[int]:
@@ -47,14 +49,7 @@ def serve(port: int, restarts: int) -> set[int]:
     for life in range(restarts + 1):
         with socket.create_server((BRIDGE_IP, port)) as listener:
             listener.settimeout(TIMEOUT)
-            with listener.accept()[0] as connection:
-                connection.settimeout(TIMEOUT)
-                if life == restarts:
-                    read(connection, numbers, max(STALL_SECONDS))
-                    break
-                read(connection, numbers, choose(SERVING_SECONDS))
-                # The stall counts from the first line that stays unread.
-                connection.recv(1, socket.MSG_PEEK)
+            with read(listener, numbers, max(STALL_SECONDS) if life == restarts else choose(SERVING_SECONDS)):
                 time.sleep(choose(STALL_SECONDS))
         time.sleep(choose(AWAY_SECONDS))
     return numbers
