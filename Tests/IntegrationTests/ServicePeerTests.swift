@@ -115,7 +115,7 @@ extension Integration {
                 let answer: String = try await eventually("the port is open", within: 60) {
                     try await site.answers(onHost: "h1", ["127.0.0.1:30080"]).first { $0 != ServiceHosts.refused }
                 }
-                try #require(answer == "empty")
+                try #require(answer == "ConnectionResetError")
                 try await eventually("the log names the remedy") {
                     try String(contentsOfFile: site.hosts.directory + "/h1.log", encoding: .utf8).contains(
                         "remove hostNetwork")
