@@ -20,7 +20,7 @@ struct StreamDelivery {
         case delivered(batches: Int)
         /// All unconfirmed batches must be read from the files again.
         case resend
-        /// All unconfirmed batches go to the log store, and are not sent again.
+        /// The oldest unconfirmed batches go to the log store, and are not sent again.
         case giveUp(batches: Int)
         case report(String)
     }
@@ -45,7 +45,7 @@ struct StreamDelivery {
         case connecting
         /// After a failure, lines wait until a connection has lasted. So a server that is full costs no attempt.
         case settling(until: MonotonicTime)
-        case sending(since: MonotonicTime)
+        case sending
         case closing(since: MonotonicTime, allowance: TimeSpan, hasPrompted: Bool)
     }
 
@@ -105,7 +105,7 @@ struct StreamDelivery {
     var isLastAttempt: Bool { failedAttempts >= Self.timeouts.count - 1 }
 
     var isReady: Bool {
-        guard case .sending = phase else { return isIdle }
+        guard phase == .sending else { return isIdle }
         return !isLastAttempt || written < Self.lastAttemptBytes
     }
 
@@ -133,7 +133,7 @@ struct StreamDelivery {
 
     mutating func connected(now: MonotonicTime) -> [Action] {
         connectedAt = now
-        guard let settling, now < settling.expiry else { return beginSending(now: now) }
+        guard let settling, now < settling.expiry else { return beginSending() }
         phase = .settling(until: now + settling.span)
         return []
     }
@@ -160,9 +160,9 @@ struct StreamDelivery {
         switch phase {
         case .idle, .pausing, .connecting: return []
         case .settling: return retry(why + "; it may be full, or a balancer without a server", now: now)
-        case .sending(let since):
+        case .sending:
             if batches.isEmpty, life >= .seconds(1) { return rest(now: now) }
-            term = Self.terms.firstIndex { $0.age + $0.allowance < now - since } ?? Self.terms.count - 1
+            term = Self.terms.firstIndex { $0.age + $0.allowance < life } ?? Self.terms.count - 1
             return failAttempt(why, settling: life + .seconds(1), now: now)
         case .closing(let since, let allowance, _):
             let isPrompt: Bool = now - since <= allowance && server != .neverClosing
@@ -188,8 +188,8 @@ struct StreamDelivery {
             if downReason != nil { return connect() }
             phase = .idle
             return []
-        case .settling(let until): return now >= until ? beginSending(now: now) : []
-        case .sending(let since): return deliverOldBatches(now: now) + halfCloseIfDue(age: now - since, now: now)
+        case .settling(let until): return now >= until ? beginSending() : []
+        case .sending: return deliverOldBatches(now: now) + halfCloseIfDue(age: now - connectedAt, now: now)
         case .closing(let since, let allowance, let hasPrompted):
             let waited: TimeSpan = now - since
             if !hasPrompted, waited * 4 >= min(allowance, Self.timeouts[0]), acknowledged >= written {
@@ -207,8 +207,8 @@ struct StreamDelivery {
         return [.connect]
     }
 
-    private mutating func beginSending(now: MonotonicTime) -> [Action] {
-        phase = .sending(since: now)
+    private mutating func beginSending() -> [Action] {
+        phase = .sending
         settling = nil
         return isLastAttempt ? [] : endOutage()
     }
@@ -250,7 +250,7 @@ struct StreamDelivery {
         let reading: TimeSpan = .seconds(Int64(min(written / Self.slowBytesPerSecond, 300)))
         let hasBacklog: Bool = written > Self.backlogBytes
         if age >= Self.terms[0].age { return Self.terms[0].allowance + reading }
-        if hasSentAll, now - connectedAt >= Self.moment {
+        if hasSentAll, age >= Self.moment {
             return .milliseconds(1_500) + (hasBacklog && failedAttempts == 0 ? reading : .zero)
         }
         if hasBacklog, acknowledged < written || now - lastWrite < Self.moment * 2 { return nil }
@@ -306,7 +306,8 @@ struct StreamDelivery {
     /// `span` is how long a connection must last to get the last attempt. A balancer without a server closes each
     /// connection after the same time, so that attempt waits for the server's return.
     private mutating func failAttempt(_ why: String, settling span: TimeSpan, now: MonotonicTime) -> [Action] {
-        let count: Int = batches.count
+        // The repeated lines are sent together. Those that follow later are new, and get attempts of their own.
+        let count: Int = (0..<batches.count).count { batches[$0].sent - batches[0].sent < Self.moment }
         let isExhausted: Bool = count > 0 && isLastAttempt
         if count > 0 { failedAttempts = isExhausted ? 0 : failedAttempts + 1 }
         confirmations = 0

@@ -24,7 +24,7 @@ final class StreamLogSink: LogSink {
     /// The batch for which a connection is being opened.
     private var firstBatch: [UInt8]?
     /// The batches of the last attempt.
-    private var kept: [UInt8] = []
+    private var kept: [[UInt8]] = []
     private var isClosed: Bool = false
     private(set) var dropped: (count: Int, why: String)?
 
@@ -51,7 +51,8 @@ final class StreamLogSink: LogSink {
     var failure: String? { delivery.failure(now: loop.now) }
 
     func send(_ batch: [UInt8]) {
-        if delivery.isLastAttempt { kept += batch }
+        // The copy has the exact size, because the pipeline's buffer has much spare capacity.
+        if delivery.isLastAttempt { kept.append(batch.withUnsafeBufferPointer { Array($0) }) }
         if let stream { stream.write(batch) } else { firstBatch = batch }
         for action in delivery.sent(bytes: batch.count, now: loop.now) { perform(action) }
     }
@@ -164,9 +165,11 @@ final class StreamLogSink: LogSink {
     }
 
     private func giveUp(batches: Int) {
-        let records: [LogRecord] = LogRecord.records(in: kept, isSyslog: target.kind == .syslog)
+        let records: [LogRecord] = kept.prefix(batches).flatMap {
+            LogRecord.records(in: $0, isSyslog: target.kind == .syslog)
+        }
         let place: String = store == nil ? "" : "; read them with coterie logs --stored"
-        let why: String = "it did not confirm lines that were sent three times" + place
+        let why: String = "it did not confirm them in three attempts" + place
         dropped = ((dropped?.count ?? 0) + records.count, why)
         report("sidecar: \(records.count) lines may be lost for \(target): \(why)")
         store?(records)

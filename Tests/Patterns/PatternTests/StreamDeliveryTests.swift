@@ -104,6 +104,12 @@ import Testing
         #expect(rig.delivered.isEmpty && rig.stored == Array(0..<10) && rig.reads.max() == 3)
     }
 
+    @Test func linesThatAreWrittenDuringTheLastAttemptAreNotGivenUp() {
+        var rig = Rig(Behavior(answersAfter: nil))
+        rig.run(seconds: 900)
+        #expect(!rig.stored.isEmpty && rig.reads.max() == 4)
+    }
+
     @Test func theLinesOfAForgottenConnectionAreSentAgain() {
         var rig = Rig(Behavior())
         rig.run(seconds: 30)
