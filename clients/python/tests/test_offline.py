@@ -15,7 +15,7 @@ from links import HostsLogin, Link
 
 import coterie
 from coterie._connection import _transport
-from coterie._connection._patience import Failures, Unreached
+from coterie._connection._wait_limit import Failures, Unreached
 
 Connect = Callable[..., tuple[Link, coterie.Cluster]]
 

@@ -16,8 +16,8 @@ from urllib.parse import quote, urlsplit
 
 from .._errors import CoterieError
 from ._dial import CONNECT_SECONDS, dial
-from ._patience import Unreached
 from ._ssh import SSH
+from ._wait_limit import Unreached
 from ._watch import STEP_SECONDS, Traffic, Watch
 
 _IDLE_SECONDS = 30.0

@@ -13,7 +13,7 @@ from concurrent.futures import Future
 
 from .._errors import CoterieError
 from ._discovery import Hosts
-from ._patience import NoHostReached
+from ._wait_limit import NoHostReached
 from ._watch import Watch, in_background
 
 #: Allows for ssh's prompts.

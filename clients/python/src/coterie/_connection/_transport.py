@@ -22,9 +22,9 @@ from urllib.parse import quote, urlencode
 from .._errors import CoterieError, log
 from ._discovery import Endpoint, host_of, is_safe_url
 from ._http import Connections, Response, is_compressible, is_remote
-from ._patience import GRACE_SECONDS, Failures, GaveUp, Patience, Unreached
 from ._ssh import SSH
 from ._upload import Body
+from ._wait_limit import GRACE_SECONDS, Failures, GaveUp, Unreached, WaitLimit
 from ._watch import Watch
 
 T = TypeVar("T")
@@ -132,21 +132,21 @@ class Transport:
         self.timeout, self._is_timeout_given = _DEFAULT_TIMEOUT if timeout is None else timeout, timeout is not None
         self.first_url, self._endpoint, self._tls = endpoint.urls[0], endpoint, _tls(endpoint)
         self._shared = _Shared(self.first_url, list(endpoint.urls), _Session(self._tls, endpoint))
-        self.patience = Patience()
+        self.wait_limit = WaitLimit()
         self._recover: Callable[[float], bool] | None = None
 
-    def variant(self, patience: Patience, recover: Callable[[float], bool] | None = None) -> Transport:
-        """The same connections with another patience.
+    def variant(self, wait_limit: WaitLimit, recover: Callable[[float], bool] | None = None) -> Transport:
+        """The same connections with another wait limit.
 
         After a conflict, `recover` gets the time at which the call began, and returns whether to repeat it.
         """
         other = copy.copy(self)
-        other.patience, other._recover = patience, recover
+        other.wait_limit, other._recover = wait_limit, recover
         return other
 
     def patient(self, timeout: float | None = None, grace: float = GRACE_SECONDS) -> Transport:
         """The variant for work under way, which waits for a lost network. After `timeout` it raises `GaveUp`."""
-        return self.variant(Patience(True, math.inf if timeout is None else time.monotonic() + timeout, grace, self.patience))
+        return self.variant(WaitLimit(True, math.inf if timeout is None else time.monotonic() + timeout, grace, self.wait_limit))
 
     @property
     def url(self) -> str:
@@ -245,7 +245,7 @@ class Transport:
             with contextlib.suppress(CoterieError):  # The request itself reports an outage.
                 self.learn_members()
                 progressed_at = time.monotonic()
-        is_work, limit = self.patience.waits_offline and timeout is None, self.timeout if timeout is None else timeout
+        is_work, limit = self.wait_limit.waits_offline and timeout is None, self.timeout if timeout is None else timeout
         given = max(self.timeout, LEAST_SILENCE_SECONDS) if self._is_timeout_given else math.inf
         silence = min(_SILENCE_SECONDS, given if is_work else timeout or math.inf) + wait
         waits_offline = is_work and not self._is_timeout_given
@@ -256,7 +256,7 @@ class Transport:
             return time.monotonic() > max(progressed_at + given, failures.since + GRACE_SECONDS if failures.by_url else 0)
 
         def check(watch: Watch) -> None:
-            self.patience.check(max(progressed_at, watch.received_at) if watch.is_connected else progressed_at)
+            self.wait_limit.check(max(progressed_at, watch.received_at) if watch.is_connected else progressed_at)
             if not watch.is_connected and is_overdue():
                 raise Unreached("noCluster", f"{url}: no connection within timeout={self.timeout} s")
 
@@ -300,7 +300,7 @@ class Transport:
                 raise self._outage(failures)
             self._report(failures, limit)
             if failures.has_tried_all:
-                self.patience.sleep(pause, progressed_at)
+                self.wait_limit.sleep(pause, progressed_at)
                 pause = min(2 * pause, 2 if failures.is_offline else 0.5)
 
     @contextlib.contextmanager
@@ -349,7 +349,7 @@ class Transport:
             return time.monotonic()
         if time.monotonic() - renewed_at > _RENEWAL_LAG_SECONDS:
             raise CoterieError("notAllowed", refusal.message, ssh.hosts.hint) from None
-        self.patience.sleep(0.2, renewed_at)
+        self.wait_limit.sleep(0.2, renewed_at)
         return renewed_at
 
     def _leave(self, url: str) -> None:

@@ -11,9 +11,9 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from .._connection._lease import now
-from .._connection._patience import Patience
 from .._connection._transport import Transport
 from .._connection._upload import Upload
+from .._connection._wait_limit import WaitLimit
 from .._errors import CoterieError, log
 from .._files._archive import Tree, pack
 from .._files._here import with_umask
@@ -39,7 +39,7 @@ class FedJob(Job):
     """A job that this client feeds. Requests through its transport wait for a lost network, and resume the job if it was abandoned."""
 
     def __init__(self, transport: Transport, document: Mapping[str, Any]) -> None:
-        super().__init__(transport.variant(transport.patience, self.resume), document["id"])
+        super().__init__(transport.variant(transport.wait_limit, self.resume), document["id"])
         #: The cluster's warnings about the job's options.
         self.warnings: list[str] = document.get("warnings", [])
         #: Does not resume the job.
@@ -89,11 +89,11 @@ class FedJob(Job):
         return True
 
 
-def discard(job: Job, patience: Patience | None = None, deletes: bool = True) -> None:
+def discard(job: Job, wait_limit: WaitLimit | None = None, deletes: bool = True) -> None:
     """Stops and removes a job. If the cluster cannot be reached, it cancels an open job itself, and removes it later."""
     if job._transport.is_offline:
         return
-    job = Job(job._transport.variant(patience or Patience(outer=job._transport.patience)), job.id)
+    job = Job(job._transport.variant(wait_limit or WaitLimit(outer=job._transport.wait_limit)), job.id)
     for step in (job.cancel, job.delete)[: 1 + deletes]:
         try:
             step()
@@ -143,5 +143,5 @@ def opening(transport: Transport, options: Mapping[str, object], tree: Tree) -> 
                 yield job
         except BaseException as error:
             is_urgent = not isinstance(error, Exception) or isinstance(error, CoterieError) and error.code == "noCluster"
-            discard(job, Patience(deadline=time.monotonic()) if is_urgent else None)
+            discard(job, WaitLimit(deadline=time.monotonic()) if is_urgent else None)
             raise

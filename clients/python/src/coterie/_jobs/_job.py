@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
 
-from .._connection._patience import GRACE_SECONDS, GaveUp, Patience
 from .._connection._transport import LEAST_SILENCE_SECONDS, Transport, milliseconds, segment, waits
 from .._connection._upload import Upload
+from .._connection._wait_limit import GRACE_SECONDS, GaveUp, WaitLimit
 from .._errors import CoterieError, JobFailed, JobWarning, log, shard_name
 from .._files._archive import StrPath, pack, project_tree
 from .._files._doubts import doubt_error, strictly
@@ -166,7 +166,7 @@ class Job(Retrier):
         if not self._acknowledges or status["state"] != "succeeded":
             return
         # The caller has its results, so this does not wait for the network.
-        transport = self._transport.variant(Patience(outer=(reading or self._transport).patience))
+        transport = self._transport.variant(WaitLimit(outer=(reading or self._transport).wait_limit))
         try:
             if status["merge"] is None or self._has_read_merge_files or not self._merge_has_files(transport):
                 transport.call("POST", f"{self._path}/acknowledge", {"position": 0, "run": status["run"], "whole": True}, timeout=0)

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from concurrent.futures import CancelledError
 from typing import Any
 
-from .._connection._patience import Patience
 from .._connection._transport import Transport
+from .._connection._wait_limit import WaitLimit
 from .._connection._watch import STEP_SECONDS
 from .._errors import JobFailed, WorkerCrashed, check_process, log
 from .._files._archive import Tree
@@ -72,7 +72,7 @@ class Dispatcher:
         #: An upload leaves out what the executor's other jobs have, so none of them may be deleted while this is held.
         self.uploading = threading.Lock()
         #: For the requests that remove a job at its end.
-        self.parting = Patience()
+        self.parting = WaitLimit()
         self._backlog = Backlog(environment.calls_per_process)
         self._lanes: list[Lane] = []
         #: The lanes that began before the interpreter was shipped. Their failures say nothing about the nodes any more.

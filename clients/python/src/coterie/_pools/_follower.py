@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 
-from .._connection._patience import GaveUp
+from .._connection._wait_limit import GaveUp
 from .._errors import CoterieError, log
 from .._jobs._job import Job
 from .._jobs._log_stream import LogStream

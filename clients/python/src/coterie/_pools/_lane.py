@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
-from .._connection._patience import GaveUp
+from .._connection._wait_limit import GaveUp
 from .._errors import CoterieError, JobFailed, log
 from .._files._archive import Content, Tree
 from .._jobs._feeding import KEEPALIVE_SECONDS, FedJob, discard, is_abandoned
@@ -176,7 +176,7 @@ class Lane:
         self.is_open = False
         if self._is_stopped or not self.is_busy:
             # A request that creates the job gets time to finish, so that the job can be removed.
-            self._transport.patience.end(at_once=self.job is not None or self._transport.is_offline)
+            self._transport.wait_limit.end(at_once=self.job is not None or self._transport.is_offline)
         self._changed.notify()
 
     def stop(self, error: BaseException | None) -> None:

@@ -30,7 +30,7 @@ class GaveUp(CoterieError):
 
 
 @dataclass
-class Patience:
+class WaitLimit:
     """What a caller allows its requests."""
 
     #: Whether they belong to work under way, which waits for a lost network.
@@ -38,8 +38,8 @@ class Patience:
     #: After this monotonic time, a request is given up once it has received nothing for `grace` seconds.
     deadline: float = math.inf
     grace: float = GRACE_SECONDS
-    #: The patience of the work that this is a part of.
-    outer: Patience | None = None
+    #: The limit of the work that this is a part of.
+    outer: WaitLimit | None = None
     _has_given_up: bool = False
 
     def end(self, at_once: bool) -> None:
