@@ -38,7 +38,7 @@ extension Reconciler {
                 toldDown[id].map({ view.now - $0 >= Reconciler.repeatNews }) ?? true
             else { continue }
             let spared = leased + spared(pods.filter { !$0.spec.sharesDirectory }, of: id, downSince: since, view)
-            guard spared.count < pods.count || spared.contains(where: \.isReady) else { continue }
+            guard spared.count < pods.count || spared.contains(where: \.mayServe) else { continue }
             toldDown[id] = view.now
             news.append(.scheduling(spared.isEmpty ? .nodeDown(id) : .nodeSilent(id, sparing: spared.map(\.name))))
             // Release reserved jobs only if the pods have certainly ended. Behind a partition, workers keep running

@@ -78,6 +78,7 @@ extension SavedState {
     package var milliseconds: UInt64 { state.milliseconds }
     package var encoded: [UInt8] { state.encoded }
     package var pods: [PodRecord] { state.scheduling.pods }
+    package func workload(_ id: WorkloadID) -> WorkloadRecord? { state.scheduling.workload(id) }
     package var scatterJobs: ScatterJobMachine { state.scatter }
     /// Whether a workload has exactly the pods that it should have, and all are ready; also true if there is no such
     /// workload.

@@ -18,6 +18,8 @@ extension StateCommand {
     /// The lowest feature level at which the log may contain this command.
     public var neededLevel: Int {
         switch self {
+        case .scheduling(.report(let reports)) where reports.contains { $0.confirmedUpdate != nil }:
+            FeatureLevel.confirmedUpdates
         case _ where withoutCauses != nil: FeatureLevel.causes
         case .scatter(let command): command.neededLevel
         case .scheduling(.reportVolumes(let report)):

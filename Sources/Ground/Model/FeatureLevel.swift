@@ -120,4 +120,6 @@ public enum FeatureLevel {
     public static let resumedJobs: Int = 6
     /// The jobs of a cluster's owner can run with the `PATH` and the home directory of the owner's ssh login.
     public static let loginEnvironment: Int = 6
+    /// A pod that is updated in place counts for its rollout only once its node has confirmed that update.
+    public static let confirmedUpdates: Int = 6
 }

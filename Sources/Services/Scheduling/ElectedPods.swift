@@ -15,7 +15,7 @@ extension PodSpec {
     /// The containers that are ready only while their pod is the leader. The annotation `ready-only-as-leader` says
     /// whether that holds for all containers with a readiness probe. Without the annotation, it holds for those whose
     /// readiness probe connects to the elector's port.
-    var containersReadyOnlyAsLeader: Set<String> {
+    package var containersReadyOnlyAsLeader: Set<String> {
         let declared = annotations[PodSpec.readyOnlyAsLeaderAnnotation]
         let probed = containers.filter { $0.readinessProbe != nil }
         guard declared != "false", !probed.isEmpty, let elector else { return [] }
@@ -43,7 +43,7 @@ extension Probe.Action {
 extension PodRecord {
     /// Whether the pod runs, and is not ready only because it is not the leader.
     public var isStandby: Bool {
-        guard !shouldStop, status.phase == .running, !status.isReady else { return false }
+        guard !shouldStop, pendingUpdate == nil, status.phase == .running, !status.isReady else { return false }
         let waiting = spec.containersReadyOnlyAsLeader
         return !waiting.isEmpty
             && status.containers.allSatisfy {

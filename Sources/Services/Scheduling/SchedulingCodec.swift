@@ -124,9 +124,13 @@ extension SchedulingCommand {
                 if hasCauses { writer.causes(explanation.causes) }
             }
         case .report(let reports):
-            writer.u8(7)
+            let hasUpdates: Bool = reports.contains { $0.confirmedUpdate != nil }
+            writer.u8(hasUpdates ? 32 : 7)
             writer.count(reports.count)
-            for report in reports { report.encode(into: &writer) }
+            for report in reports {
+                report.encode(into: &writer)
+                if hasUpdates { writer.optional(report.confirmedUpdate) { $0.varint($1) } }
+            }
         case .nodeGone(let node):
             writer.u8(8)
             writer.nodeID(node)
@@ -236,10 +240,12 @@ extension SchedulingCommand {
                         reasons: try reader.reasons(), causes: kind == 30 ? try reader.causes() : []))
             }
             self = .explain(explanations)
-        case 7:
+        case 7, 32:
             var reports: [PodReport] = []
             for _ in 0..<(try reader.count(max: batch, itemBytes: 26)) {
-                reports.append(try PodReport(decoding: &reader))
+                var report = try PodReport(decoding: &reader)
+                if kind == 32, try reader.bool() { report.confirmedUpdate = try reader.varint() }
+                reports.append(report)
             }
             self = .report(reports)
         case 8: self = .nodeGone(try reader.nodeID())
@@ -363,6 +369,8 @@ extension ByteReader {
 extension PodRecord {
     /// A flag in the byte that encodes `moving` and `leaving`. If it is set, the record ends with `pendingCauses`.
     private static let causesBit: UInt8 = 0x80
+    /// Another flag in that byte. If it is set, `pendingUpdate` follows.
+    private static let updateBit: UInt8 = 0x40
 
     func encode(into writer: inout ByteWriter) {
         spec.encode(into: &writer)
@@ -376,7 +384,9 @@ extension PodRecord {
         // The value 2 (`leaving`) needs no new format version: only pods of workloads can be leaving, and every build
         // that knows workloads can read it.
         let movement: UInt8 = moving ? 1 : leaving ? 2 : 0
-        writer.u8(pendingCauses.isEmpty ? movement : movement | PodRecord.causesBit)
+        let update: UInt8 = pendingUpdate == nil ? 0 : PodRecord.updateBit
+        writer.u8(movement | update | (pendingCauses.isEmpty ? 0 : PodRecord.causesBit))
+        if let pendingUpdate { writer.varint(pendingUpdate) }
         writer.varint(createdMilliseconds)
         writer.strings(pendingReasons)
         if !pendingCauses.isEmpty { writer.causes(pendingCauses) }
@@ -391,7 +401,8 @@ extension PodRecord {
         deleting = try reader.bool()
         let at = reader.position
         let flags: UInt8 = try reader.u8()
-        switch flags & ~PodRecord.causesBit {
+        if flags & PodRecord.updateBit != 0 { pendingUpdate = try reader.varint() }
+        switch flags & ~(PodRecord.causesBit | PodRecord.updateBit) {
         case 0: break
         case 1: moving = true
         case 2: leaving = true

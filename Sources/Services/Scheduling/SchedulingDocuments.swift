@@ -201,7 +201,7 @@ extension PodStatus {
 
 extension ContainerStatus {
     /// True for an init container that has finished successfully.
-    var isDoneInit: Bool {
+    package var isDoneInit: Bool {
         if case .terminated(0, _) = state { isInit } else { false }
     }
 }

@@ -156,6 +156,7 @@ extension SchedulingMachine {
             change(report.name) {
                 $0.status = report.status
                 $0.statusNode = report.node
+                if report.confirmedUpdate == $0.pendingUpdate { $0.pendingUpdate = nil }
                 if ends { $0.moving = false }
             }
             noteJob(of: record, after: podTable[report.name]?.record.status ?? record.status, now: now)

@@ -213,7 +213,7 @@ extension SchedulingMachine {
                 ready -= 1
             }
             if let spec = record.successor(of: pod, level: level) {
-                replaceContainers(of: pod, spec)
+                replaceContainers(of: pod, spec, index: index, level: level)
             } else {
                 _ = delete([name])
             }
@@ -229,17 +229,6 @@ extension SchedulingMachine {
         record.step += 1
         workloadTable[record.name] = record
         return .done
-    }
-
-    /// Gives a running pod the containers of another template. The pod's node replaces those that differ.
-    private mutating func replaceContainers(of pod: PodRecord, _ spec: PodSpec) {
-        let changed = pod.spec.containersReplaced(by: spec)
-        change(pod.name, spec: spec) { record in
-            // Mark the replaced containers as not ready, until the node reports that they are.
-            for i in record.status.containers.indices where changed.contains(record.status.containers[i].name) {
-                record.status.containers[i].ready = false
-            }
-        }
     }
 
     /// Removes a workload and, if it is a CronJob, the Jobs that it has made. Returns the owners of the pods that must go; nil if

@@ -61,6 +61,8 @@ public struct PodRecord: Hashable, Sendable {
     var pendingCauses: [Cause] = []
     /// The pod's IP address. Nil with `hostNetwork`, and for a pod that was placed below feature level 2.
     public var address: CIDR?
+    /// The log index of an in-place update that the pod's node has not confirmed yet: see `InPlaceUpdates.swift`.
+    public var pendingUpdate: UInt64?
 
     public init(
         spec: PodSpec, uid: UInt64, generation: UInt64 = 1, node: NodeID? = nil, status: PodStatus = PodStatus(),
@@ -184,6 +186,8 @@ public struct PodReport: Hashable, Sendable {
     public var status: PodStatus
     /// Nothing of the pod is left on the node.
     public var gone: Bool
+    /// The ``PodRecord/pendingUpdate`` that the pod has completed.
+    public var confirmedUpdate: UInt64?
 
     public init(name: String, uid: UInt64, generation: UInt64, node: NodeID, status: PodStatus, gone: Bool = false) {
         self.name = name

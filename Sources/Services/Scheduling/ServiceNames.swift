@@ -68,7 +68,7 @@ extension SchedulingMachine {
             case .headless(let listsUnready):
                 for pod in pods where service.selects(pod.record.spec) {
                     ofPods.append(ServiceName(address: pod.address, object: service.name, pod: pod.record.spec))
-                    if pod.record.isReady || listsUnready && !pod.record.status.phase.isTerminal {
+                    if pod.record.serves || listsUnready && !pod.record.status.phase.isTerminal {
                         ofReadyPods.append(ServiceName(address: pod.address, object: service.name))
                     }
                 }

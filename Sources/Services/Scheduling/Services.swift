@@ -92,11 +92,11 @@ extension SchedulingMachine {
     public func serviceDocument(
         _ name: String, address: (NodeID) -> SocketAddress? = { _ in nil }, holders: ElectionHolders = { _ in nil }
     ) -> JSONValue? {
-        serviceTable[name].map { document($0, among: readyPods, addressedPods, address, holders) }
+        serviceTable[name].map { document($0, among: servingPods, addressedPods, address, holders) }
     }
 
     public func serviceListDocument(address: (NodeID) -> SocketAddress?, holders: ElectionHolders) -> JSONValue {
-        let pods = readyPods
+        let pods = servingPods
         let addressed = addressedPods
         return [
             "apiVersion": "v1", "kind": "ServiceList", "podNetwork": JSONValue(podNetwork?.description),
@@ -104,9 +104,9 @@ extension SchedulingMachine {
         ]
     }
 
-    /// All ready pods, ordered by name. Empty if there are no Services.
-    private var readyPods: [PodRecord] {
-        serviceTable.isEmpty ? [] : podTable.values.map(\.record).filter(\.isReady).sorted { $0.name < $1.name }
+    /// All pods to which a Service may lead, ordered by name. Empty if there are no Services.
+    private var servingPods: [PodRecord] {
+        serviceTable.isEmpty ? [] : podTable.values.map(\.record).filter(\.mayServe).sorted { $0.name < $1.name }
     }
 
     private func document(
@@ -145,9 +145,9 @@ extension SchedulingMachine {
     private func endpoints(
         of service: ServiceSpec, among pods: [PodRecord], _ address: (NodeID) -> SocketAddress?
     ) -> [JSONValue] {
-        pods.filter { pod in
-            service.selects(pod.spec)
-        }.map { pod in
+        let selected: [PodRecord] = pods.filter { service.selects($0.spec) }
+        let serving: [PodRecord] = selected.filter(\.serves)
+        return (serving.isEmpty ? selected : serving).map { pod in
             let ports = service.ports.map { port -> JSONValue in
                 pod.spec.port(port.target).map { JSONValue($0) } ?? .null
             }

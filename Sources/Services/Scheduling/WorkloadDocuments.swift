@@ -197,6 +197,9 @@ extension PodRecord {
         if moving || leaving { return ["moves to another node"] }
         if !status.reason.isEmpty { return [status.reason] }
         if node == nil { return pendingReasons.isEmpty ? ["waits for a node"] : pendingReasons }
+        if pendingUpdate != nil, status.containers.allSatisfy({ $0.state == .running || $0.isDoneInit }) {
+            return ["is updated in place" + (status.message.isEmpty ? "" : ", " + status.message)]
+        }
         for container in status.containers where !container.ready && !container.isDoneInit {
             switch container.state {
             case .waiting(let reason) where !reason.isEmpty:

@@ -273,6 +273,6 @@ public enum WorkloadCommand: Hashable, Sendable {
 }
 
 extension PodRecord {
-    /// Whether the pod runs, all its containers are ready, and nobody has asked it to stop.
-    public var isReady: Bool { !shouldStop && status.isReady }
+    /// Whether the pod runs, all its containers are ready, and nobody has asked it to stop or to change.
+    public var isReady: Bool { !shouldStop && pendingUpdate == nil && status.isReady }
 }

@@ -21,6 +21,7 @@ struct WorkloadFixture {
     /// The pod that holds every election. If `isOnlyLeaderReady`, no other one becomes ready.
     var leader: String?
     var isOnlyLeaderReady = false
+    var confirmsUpdates = true
     var now = MonotonicTime(nanoseconds: 1_000_000_000_000)
     /// The lowest number of ready pods since the last call of ``settle(_:)``.
     private(set) var lowest = 0
@@ -89,10 +90,9 @@ struct WorkloadFixture {
         guard let node = pod.node else { return }
         let containers = pod.spec.containers.map { ContainerStatus(name: $0.name, state: .running, ready: ready) }
         let status = PodStatus(phase: phase, containers: containers)
-        world.apply(
-            .report([
-                PodReport(
-                    name: pod.name, uid: pod.uid, generation: pod.generation, node: node, status: status, gone: gone)
-            ]))
+        var report = PodReport(
+            name: pod.name, uid: pod.uid, generation: pod.generation, node: node, status: status, gone: gone)
+        if confirmsUpdates { report.confirmedUpdate = pod.pendingUpdate }
+        world.apply(.report([report]))
     }
 }

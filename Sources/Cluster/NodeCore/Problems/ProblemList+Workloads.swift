@@ -156,7 +156,7 @@ extension ProblemList {
         // readiness probe as well.
         if container.state == .running, notice(.failed) != nil { return nil }
         guard let failed = notice(.readinessProbe), let since = failed.since, time.hasLasted(since: since),
-            !pod.isStandby || pod.spec.leads(state.leases.podThatHolds)
+            !pod.spec.containersReadyOnlyAsLeader.contains(container.name) || pod.spec.leads(state.leases.podThatHolds)
         else { return nil }
         return probe(failed, "is not ready", since: since)
     }
