@@ -67,7 +67,8 @@ let pods = inFolder(
     [
         .target(name: "Manifests", dependencies: ["CYAML", "Model", "Wire"]),
         .target(name: "Images", dependencies: ["Model", "Wire", "Security", "EventLoop", "Transport", "Content"]),
-        .target(name: "Pods", dependencies: ["CPlatform", "Model", "Wire", "EventLoop", "Images"]),
+        .target(name: "PodCore", dependencies: ["Model", "Wire", "Scheduling"]),
+        .target(name: "Pods", dependencies: ["CPlatform", "Model", "Wire", "EventLoop", "Images", "PodCore"]),
         .target(name: "CSubordinateUsers"),
         .executableTarget(
             name: "coterie-init", dependencies: ["CSubordinateUsers"], linkerSettings: [.linkedLibrary("seccomp")]),
@@ -164,7 +165,7 @@ let programs = inFolder(
             dependencies: [
                 "Model", "Wire", "Security", "EventLoop", "Transport", "Content", "Queues", "Scheduling", "ScatterJobs",
                 "Protocol", "NodeCore", "Client", "Replicas", "Images", "Pods", "PatternKit", "ScatterCore",
-                "NodeFiles",
+                "NodeFiles", "PodCore",
             ]),
         .target(
             name: "Node",
@@ -172,7 +173,7 @@ let programs = inFolder(
                 "CPlatform", "Model", "Wire", "Security", "EventLoop", "Transport", "Credentials", "Queues",
                 "Scheduling", "ScatterJobs", "Membership", "Consensus", "Journal", "Protocol", "NodeCore", "Client",
                 "Replicas", "Images", "Pods", "CentralLogs", "Sidecar", "ScatterClient", "ScatterCore", "JobStores",
-                "API", "NodeFiles", "NodePods",
+                "API", "NodeFiles", "NodePods", "PodCore",
             ]),
         .target(
             name: "CommandKit",
@@ -263,7 +264,7 @@ let proof = inFolder(
             name: "Simulator",
             dependencies: [
                 "Model", "Wire", "Leases", "Queues", "Scheduling", "Membership", "Consensus", "Journal", "Protocol",
-                "NodeCore", "Linearizability", "ScatterJobs", "ScatterCore",
+                "NodeCore", "Linearizability", "ScatterJobs", "ScatterCore", "PodCore",
             ]),
         .executableTarget(name: "coterie-simulate", dependencies: ["Linearizability", "Simulator"]),
         .executableTarget(
@@ -321,7 +322,8 @@ let tests = [
             .testTarget(
                 name: "ImagesTests", dependencies: ["Model", "Wire", "Security", "EventLoop", "Transport", "Images"]),
             .testTarget(
-                name: "PodsTests", dependencies: ["Model", "Wire", "EventLoop", "Images", "Pods"]),
+                name: "PodsTests",
+                dependencies: ["Model", "Wire", "EventLoop", "Images", "Pods", "PodCore", "Scheduling"]),
         ]),
     inFolder(
         "Tests/Patterns",
@@ -403,7 +405,7 @@ let unoptimised: Set = [
 /// Simulations in tests spend their time in these targets. Optimised, they run six times as fast; `precondition` still holds.
 let simulated: Set = [
     "Model", "Wire", "Credentials", "Leases", "Queues", "Scheduling", "Membership", "Consensus", "Journal", "Protocol",
-    "NodeCore", "ScatterCore", "Linearizability", "Simulator", "ConsensusTests", "ScatterJobs",
+    "NodeCore", "ScatterCore", "Linearizability", "Simulator", "ConsensusTests", "ScatterJobs", "PodCore",
 ]
 let testCode: [Target] = tests.flatMap { $0 } + wholeTests + [example]
 for target in sources + testCode where hasScriptFlags && target.type != .system {

@@ -6,6 +6,7 @@ import Model
 import NodeCore
 import NodeFiles
 import NodePods
+import PodCore
 import Protocol
 import Security
 import Transport
@@ -109,7 +110,7 @@ extension Agent {
         }
         let sidecars = spec.initContainers.filter(\.restartAlways).map(\.name)
         let relying: [String] = spec.allContainers.filter(\.mayRelyOnLease).map(\.name)
-        let update: ContainerUpdate? = pods.update(of: name)
+        let update: LeaderHandover? = pods.handover(of: name)
         let containers = status.containers.map { container -> JSONValue in
             let hasEnded: Bool =
                 switch container.state {

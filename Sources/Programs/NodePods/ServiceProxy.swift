@@ -99,7 +99,7 @@ package final class ServiceProxy {
         ambassador?.send(AmbassadorMessage.connection(bytes).line, descriptors: [connection])
     }
 
-    /// Drains a pod before one of its main containers is stopped: Services send it no new connections. Calls `then`
+    /// Drains a pod before one of its containers is stopped: Services send it no new connections. Calls `then`
     /// when its existing connections from Services have finished or timed out. If the pod is already being drained,
     /// `then` replaces the earlier callback.
     func drain(_ key: String, _ pod: PodSpec, then: @escaping () -> Void) {

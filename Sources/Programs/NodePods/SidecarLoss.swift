@@ -1,6 +1,7 @@
 // What a pod's status says when its log sidecar or adapter has not passed everything on. The pod's phase does not depend
 // on its sidecars, so a Job that succeeded stays complete.
 import Model
+import Scheduling
 
 enum SidecarLoss {
     /// The messages about the pod's log sidecars and adapters that have lost data.
