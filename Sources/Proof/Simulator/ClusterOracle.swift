@@ -13,6 +13,7 @@ import Consensus
 import Leases
 import Model
 import NodeCore
+import PodCore
 import Protocol
 import Queues
 import Scheduling
@@ -49,7 +50,9 @@ struct ClusterOracle {
     private var checksums: [LogPosition: UInt32] = [:]
     private var digests: [UInt64: UInt32] = [:]
     private var executions: [Command: Execution] = [:]
-    private var bindings: [SimulatedPods.Key: NodeID] = [:]
+    private var bindings: [RunKey: NodeID] = [:]
+    /// The last in-place update of each pod, by uid.
+    private var podUpdates: [UInt64: UInt64] = [:]
     private var lastStamp: UInt64 = 0
     /// Committed configurations by log index.
     var committedConfigurations: [(index: UInt64, payload: [UInt8])] = []
@@ -341,7 +344,13 @@ struct ClusterOracle {
         if hasScheduling {
             for pod in replica.pods {
                 guard let node = pod.node else { continue }
-                let key = SimulatedPods.Key(uid: pod.uid, generation: pod.generation)
+                if pod.isReady, pod.spec.isBroken {
+                    throw Violation("\(pod.name) counts as ready with a broken sidecar")
+                }
+                if let update = pod.pendingUpdate, podUpdates.updateValue(update, forKey: pod.uid) != update {
+                    world.statistics.podsUpdated += 1
+                }
+                let key = RunKey(pod)
                 if let other = bindings[key], other != node {
                     throw Violation("pod \(pod.name) generation \(pod.generation) is bound to two nodes")
                 }

@@ -77,6 +77,8 @@ final class SimulatedHost {
     var core: NodeCore?
     var storage: SimulatedStorage?
     var pods: SimulatedPods?
+    /// The pods that run on while the process is down.
+    var orphans: SimulatedPods?
     var isUp: Bool { core != nil }
     /// The machine is on, so it refuses connections to a dead process. False: it does not answer at all.
     var isPowered = true
@@ -213,6 +215,7 @@ final class SimulatedHost {
     /// Deletes the data directory.
     func wipe(newID: NodeID) {
         id = newID
+        orphans = nil
         disks.wipe()
         isSpoiled = false
         isFenced = false

@@ -22,7 +22,7 @@ extension World {
         case confirmDeath(seenBy: Int, life: Int, of: Int)
         case disk(Int, life: Int, SimulatedStorage.Thread)
         case diskRetry(Int, life: Int)
-        case pod(Int, life: Int, SimulatedPods.Key, SimulatedPods.Step)
+        case pods(Int, life: Int, due: MonotonicTime)
         case request(connection: UInt64, channel: UInt32, ClientRequest)
         case cancel(connection: UInt64, channel: UInt32)
         case response(connection: UInt64, channel: UInt32, ClientResponse)
@@ -91,8 +91,8 @@ extension World {
             feed(i, .timer)
         case .disk(let i, let life, let thread): if isReady(i, life: life, for: event) { try finishDisk(i, thread) }
         case .diskRetry(let i, let life): if isReady(i, life: life, for: event) { hosts[i].storage?.retry() }
-        case .pod(let i, let life, let key, let step):
-            if isReady(i, life: life, for: event) { hosts[i].pods?.take(key, step) }
+        case .pods(let i, let life, let due):
+            if isReady(i, life: life, for: event) { try hosts[i].pods?.advance(due: due) }
         case .datagram, .refused, .frame, .lateFrame, .dialled, .linkTimeout, .confirmDeath: arrive(event)
         case .request, .cancel, .connectionClosed: arriveFromClient(event)
         case .response(let connection, let channel, let response): try answered(connection, channel, response)

@@ -37,7 +37,7 @@ extension World {
 
     /// The node returns as soon as the cluster has given up one of its pods, so that its next read sees that pod marked.
     private func cutOffSingletonPod() {
-        let busy: [SimulatedHost] = hosts.filter { $0.pods?.liveSingles.isEmpty == false }
+        let busy: [SimulatedHost] = hosts.filter { $0.pods?.live.contains(where: \.mustBeSingle) == true }
         guard !sides.contains(1), let host = busy.randomElement(using: &generator) else { return }
         isolate(host.index)
         healOnceMarked(host.id, by: now + settings.podLease)

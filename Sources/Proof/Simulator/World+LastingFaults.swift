@@ -3,6 +3,7 @@
 // node must return.
 import Model
 import NodeCore
+import PodCore
 import Scheduling
 
 extension World {
@@ -103,7 +104,7 @@ extension World {
         return now - since >= World.workloadTime
             && oracle.replica.pods.filter { $0.owner == id.owner }.allSatisfy { pod in
                 guard let i = pod.node.flatMap(index(of:)) else { return false }
-                return hosts[i].pods?.running.contains { $0.key.uid == pod.uid } == true
+                return hosts[i].pods?.running.contains { $0.uid == pod.uid } == true
             }
     }
 

@@ -47,12 +47,6 @@ extension World {
         options.raft.snapshotRetry = .milliseconds(300)
         host.storage = storage
         options.podLease = settings.podLease
-        let pods = SimulatedPods(id: host.id, leaseLength: settings.podLease, awaitsRead: host.isCopy)
-        pods.onRead = { [weak self] in self?.feed(i, .localRead(World.podRead)) }
-        pods.onLeases = { [weak self] in self?.leasesDue(i, life, at: $0) }
-        pods.onStep = { [weak self] key, step in self?.podScheduled(i, life, key, step) }
-        pods.onReports = { [weak self] reports in self?.feed(i, .podReports(reports)) }
-        host.pods = pods
         let core = try NodeCore(
             options: options, recovery: recovery, generator: generator.fork(), now: host.localTime(now))
         host.core = core
@@ -68,6 +62,7 @@ extension World {
         var seeds = known.filter { $0 != i }.map { hosts[$0].address }
         if settings.reflections > 0 { seeds.append(World.mirror) }
         feed(i, .join(seeds))
+        try startPods(of: host)
         if settings.wallClockSteps { tellWallClock(i) }
     }
 
@@ -81,6 +76,7 @@ extension World {
         host.storage?.crash(using: &generator, midWrite: midWrite)
         host.disks.crash(using: &generator)
         host.isPowered = powered
+        if powered, settings.workloads { host.orphans = host.pods }
         host.end()
         processGone(i, orderly: false)
     }
@@ -162,7 +158,7 @@ extension World {
         case .localResult(let id, let result): try localResult(id, result, from: i)
         case .localReadReady(let id, let error): try localReadReady(id, error, from: i)
         case .assignments(let records):
-            host.pods?.assigned(records, now: host.localTime(now))
+            try host.pods?.input(.assigned(records))
             try checkPods()
         case .changed(let topics): if !topics.isDisjoint(with: [.members, .leader]) { keepStreams(of: host) }
         case .testLink(let test): run(test, from: i)
@@ -207,64 +203,4 @@ extension World {
         }
     }
 
-    /// The id of the linearizable reads by which a node renews the leases of its singleton pods (pods that must never
-    /// run on two nodes at once). One id suffices, because each node has only one such read at a time.
-    static let podRead: UInt64 = 1 << 61
-
-    /// Schedules a check of a node's pod leases at a time on the node's clock. `coterie-init` ends pods whose leases
-    /// have run out even if the agent is paused.
-    private func leasesDue(_ i: Int, _ life: Int, at time: MonotonicTime) {
-        let due = max(hosts[i].worldTime(time), now + .milliseconds(1))
-        schedule(
-            at: due,
-            .later { [weak self] in
-                guard let self, hosts[i].life == life, hosts[i].isUp else { return }
-                let host = hosts[i]
-                let time = hosts[i].localTime(now)
-                guard host.pausedUntil > now else { return host.pods?.checkLeases(now: time) ?? () }
-                host.pods?.endLeases(now: time)
-                leasesDue(i, life, at: host.localTime(host.pausedUntil + .milliseconds(1)))
-            })
-    }
-
-    func podReadReady(_ error: CoterieError?, at i: Int) throws {
-        let host = hosts[i]
-        try host.pods?.leasesAnswered(error == nil ? host.core?.ownPods : nil, now: host.localTime(now))
-        try checkPods()
-    }
-
-    private func checkPods() throws {
-        var places: [SimulatedPods.Key: Int] = [:]
-        var singles: [String: Int] = [:]
-        var claims: [String: Int] = [:]
-        // Skip hosts that run on a copy of another node's data. Such a host may start the original's pods a second time
-        // before the cluster refuses it.
-        for host in hosts where !host.isCopy {
-            for name in host.pods?.liveSingles ?? [] {
-                if let other = singles[name] { throw Violation("\(name) runs on \(other) and \(host.index)") }
-                singles[name] = host.index
-            }
-            for claim in host.pods?.liveClaims ?? [] {
-                let home = claims[claim] ?? host.index
-                if home != host.index { throw Violation("claim \(claim) is used on \(home) and \(host.index)") }
-                claims[claim] = home
-            }
-            for key in host.pods?.live ?? [] {
-                if let other = places[key] {
-                    throw Violation("pod \(key.uid) generation \(key.generation) runs on \(other) and \(host.index)")
-                }
-                places[key] = host.index
-            }
-        }
-    }
-
-    private func podScheduled(_ i: Int, _ life: Int, _ key: SimulatedPods.Key, _ step: SimulatedPods.Step) {
-        let delay: TimeSpan =
-            switch step {
-            case .starts: random(5_000..<60_000)
-            case .ends: random(100_000..<1_500_000)
-            case .gone: random(5_000..<200_000)
-            }
-        schedule(after: delay, .pod(i, life: life, key, step))
-    }
 }

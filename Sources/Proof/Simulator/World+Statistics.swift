@@ -20,6 +20,7 @@ extension World {
         public var grants = 0
         public var revocations = 0
         public var podsBound = 0
+        public var podsUpdated: Int = 0
         public var digestsCompared = 0
         public var replays = 0
         public var losses = 0
@@ -118,6 +119,7 @@ extension World {
             a.grants += b.grants
             a.revocations += b.revocations
             a.podsBound += b.podsBound
+            a.podsUpdated += b.podsUpdated
             a.digestsCompared += b.digestsCompared
             a.replays += b.replays
             a.losses += b.losses

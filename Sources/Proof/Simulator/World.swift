@@ -108,6 +108,7 @@ public final class World {
         if settings.queueMemory != nil { roles = [.producer, .producer, .producer, .observer] }
         roles = settings.resignations ? [.observer] + roles.map { _ in .elector } : [.producer, .worker] + roles
         if settings.scatterJobs { roles = [.submitter] }
+        if settings.onlyUpdatesInPlace { roles = [.controller] }
         for i in 0..<settings.clients {
             clients.append(SimulatedClient(index: i, role: roles[i % roles.count], generator: generator.fork()))
         }

@@ -93,6 +93,8 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     public var upgrade: Upgrade?
     /// Let the controller clients change workloads instead of individual pods.
     public var workloads = false
+    /// All clients update workloads in place. Otherwise every other controller does.
+    public var onlyUpdatesInPlace: Bool = false
     /// The workloads' pods are singletons, which must never run twice at a time. Their leases need clocks that neither
     /// jump nor stand still.
     public var singletonPods = false

@@ -38,6 +38,10 @@ extension WorldSettings {
         guard theme != .workloads, theme != .singletonPods else {
             self = .short(seed: seed)
             keepWorkloads(areSingle: theme == .singletonPods)
+            if !singletonPods, seed % 4 == 1 {
+                (onlyUpdatesInPlace, chaos, faultPause) = (true, .seconds(15), .seconds(3))
+            }
+            if singletonPods, seed % 4 == 3 { crashes = true }
             if singletonPods, seed % 4 == 2 { (hasShortOutages, faultPause) = (true, .milliseconds(500)) }
             return
         }
@@ -92,7 +96,7 @@ extension WorldSettings {
 
     /// Sets up a simulation of workloads, with all faults of the ordinary seeds. With `areSingle`, the pods are
     /// singletons, which run under leases. Clocks then neither jump nor stand still, because the leases rely on them.
-    /// Crashes are left out too, because a node has no singleton pod left after a restart.
+    /// Crashes are left out too, because they would cut most leases short.
     private mutating func keepWorkloads(areSingle: Bool) {
         workloads = true
         clients = max(clients, 5)

@@ -142,7 +142,7 @@ import Testing
     /// Workloads are scaled, changed, taken back and restarted during all faults. Afterwards their pods are as wanted.
     @Test func workloadsComeRightAfterTheFaults() {
         let total = keepWorkloads(7_000..<7_030, theme: .workloads)
-        #expect(total.podsBound > 100, "\(total)")
+        #expect(total.podsBound > 100 && total.podsUpdated > 10, "\(total)")
     }
 
     /// Nodes are cut off and paused, and their clocks run too fast or too slow. A pod of which there may be one only never runs on

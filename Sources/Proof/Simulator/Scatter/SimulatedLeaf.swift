@@ -231,7 +231,7 @@ extension World {
                 statistics.fencedLeaves += 1
                 scatter.startedPods.remove(leaf.place)
             }
-            if code == 0 { hosts[leaf.place.host].pods?.take(leaf.place.key, .ends) }
+            if code == 0 { hosts[leaf.place.host].pods?.exit(leaf.place.key, isSuccess: true) }
             end(leaf, isNoticed: true)
         case .flush, .linger, .appendInput: break
         case .answer, .interrupt, .addFile, .furnish: throw Violation("\(leaf.pod) does \(effect) unasked")
@@ -325,7 +325,7 @@ extension World {
         for other in scatter.leaves where other !== leaf && isAlive(other) && !other.isExempt {
             guard other.job?.key == job.key, other.job?.run == job.run,
                 other.running.contains(where: { other.tasks[$0]?.shard == shard }),
-                hosts[other.place.host].pods?.running.contains(where: { $0.key == other.place.key }) == true
+                hosts[other.place.host].pods?.running.contains(other.place.key) == true
             else { continue }
             throw Violation("gather \(job.id): \(leaf.pod) starts shard \(shard), which \(other.pod) still runs")
         }

@@ -128,7 +128,7 @@ extension World {
             if !hasPod, root.diesAt == nil { root.diesAt = now + (chance(0.7) ? random(0..<2_000_000) : .zero) }
             let isKilled = !isCalm && chance(0.003)
             if root.isOver || isKilled || !host.isPowered || root.diesAt.map({ $0 <= now }) ?? false {
-                if hasPod { host.pods?.take(root.place.key, root.isOver ? .ends : .gone) }
+                if hasPod { host.pods?.exit(root.place.key, isSuccess: root.isOver) }
                 note(43, UInt64(root.client.index), text: "root \(root.epoch) of \(root.job.id) ends")
                 for link in root.links { close(link, of: root) }
                 kill(root.client)

@@ -3,6 +3,7 @@
 // real state machines. This file has what they share: their state, their timers, and how they read a job's record.
 import Model
 import NodeCore
+import PodCore
 import ScatterJobs
 import Scheduling
 import Wire
@@ -55,7 +56,7 @@ final class ScatterScene {
 struct PodPlace: Hashable {
     var host: Int
     var life: Int
-    var key: SimulatedPods.Key
+    var key: RunKey
 }
 
 extension World {
@@ -79,8 +80,8 @@ extension World {
     private func runPrograms() throws {
         var pods: [(place: PodPlace, name: String)] = []
         for host in hosts {
-            for (key, name) in host.pods?.running ?? [] {
-                pods.append((PodPlace(host: host.index, life: host.life, key: key), name))
+            for key in host.pods?.running ?? [] {
+                pods.append((PodPlace(host: host.index, life: host.life, key: key), key.name))
             }
         }
         try runRoots(in: pods)
