@@ -1,8 +1,9 @@
 // The connections that an ambassador (a proxy in the app's pod) forwards to a service. No bytes are lost while the
 // service cannot be reached, because nothing is read from the app until the connection to the service is open.
-import PatternKit
 import EventLoop
+import Glibc
 import Model
+import PatternKit
 import Protocol
 import Transport
 
@@ -32,6 +33,14 @@ final class ForwardedConnections {
     var count: Int { connections.count }
     /// Called when the last connection has ended.
     var onEmpty: (() -> Void)?
+
+    /// The connections on which a request or its answer is under way, as far as that shows without knowing the protocol.
+    /// - Parameter pause: an answer counts as complete after this time without further bytes.
+    func busy(pause: TimeSpan) -> Set<UInt64> { Set(connections.filter { $0.value.isBusy(pause: pause) }.keys) }
+
+    func closeIdle() {
+        for connection in connections.values where !connection.isBusy(pause: .zero) { connection.close() }
+    }
 
     func closeAll() {
         let all = connections
@@ -65,6 +74,7 @@ final class ForwardedConnections {
         var tally: ConnectionTally = ConnectionTally(nil)
         private var attempts = 0
         private var relay: Relay?
+        private weak var server: SecureStream?
 
         init(_ owner: ForwardedConnections, id: UInt64, app: ByteStream, _ route: any ServiceRoute) {
             self.owner = owner
@@ -73,6 +83,16 @@ final class ForwardedConnections {
             self.route = route
             timer = LoopTimer(loop: owner.loop)
             app.onClose = { [weak self] _ in self?.close() }
+        }
+
+        func isBusy(pause: TimeSpan) -> Bool {
+            guard let server, !server.awaitsAnswer, app.queuedBytes == 0, let descriptor = app.descriptor else {
+                return true
+            }
+            var info = tcp_info()
+            var size = socklen_t(MemoryLayout<tcp_info>.size)
+            return getsockopt(descriptor, Int32(IPPROTO_TCP), TCP_INFO, &info, &size) == 0
+                && info.tcpi_last_data_sent < pause.milliseconds
         }
 
         func connect() {
@@ -87,6 +107,7 @@ final class ForwardedConnections {
                 switch result {
                 case .success(let service):
                     let client = SecureStream.plain(app, loop: owner.loop)
+                    server = service.stream
                     client.watchPeer()
                     service.stream.watchPeer(isGivenUp: route.givenUpCheck)
                     relay = Relay(

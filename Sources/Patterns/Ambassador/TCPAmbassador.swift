@@ -28,6 +28,10 @@ public final class TCPAmbassador: ProgressSource {
     private var listener: Listener?
     private let counter: FlowCounter
     private let connections: ForwardedConnections
+    private var stopping: GracefulStop?
+    /// Short, because the ambassador cannot tell a request from data that gets no answer.
+    private static let closeLimit: TimeSpan = .seconds(1)
+    private static let answerPause: TimeSpan = .milliseconds(200)
 
     /// `report` gets a line for each connection that cannot be served.
     public init(
@@ -58,8 +62,29 @@ public final class TCPAmbassador: ProgressSource {
     public var connectionCount: Int { connections.count }
     public var flows: [FlowAccount] { [counter.account] }
 
+    /// Stops once the server has answered on the open connections. A second call stops at once.
+    public func finish(_ done: @escaping () -> Void) {
+        guard stopping == nil, connections.count > 0 else {
+            stop()
+            return done()
+        }
+        var open: Set<UInt64> = connections.busy(pause: TCPAmbassador.answerPause)
+        stopping = GracefulStop(loop: loop, closeLimit: TCPAmbassador.closeLimit) { [connections] in
+            open.formIntersection(connections.busy(pause: TCPAmbassador.answerPause))
+            return !open.isEmpty
+        } closeIdle: { [unowned self] in
+            listener.take()?.closeAfterAccepting()
+            connections.closeIdle()
+            return connections.count
+        } then: { [unowned self] _ in
+            stop()
+            done()
+        }
+    }
+
     /// Stops listening and closes all connections.
     public func stop() {
+        stopping?.cancel()
         listener?.close()
         listener = nil
         connections.closeAll()

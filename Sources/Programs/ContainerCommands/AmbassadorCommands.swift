@@ -146,7 +146,7 @@ package struct AmbassadorRedis: StrictCommand {
         let options = try options()
         try SuppliedRun.run { _, loop in
             let ambassador = RedisAmbassador(loop: loop, options: options)
-            var run = SuppliedRun(start: { try ambassador.start() }, stopNow: { ambassador.stop() })
+            var run = SuppliedRun(start: { try ambassador.start() }, stop: ambassador.finish)
             run.progress = ambassador
             return run
         }
@@ -247,7 +247,7 @@ package struct AmbassadorServices: ParsableCommand {
 
 extension SuppliedRun {
     fileprivate init(_ ambassador: TCPAmbassador) {
-        self.init(start: { try ambassador.start() }, stopNow: { ambassador.stop() })
+        self.init(start: { try ambassador.start() }, stop: ambassador.finish)
         progress = ambassador
     }
 }

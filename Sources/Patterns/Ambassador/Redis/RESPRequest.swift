@@ -58,6 +58,9 @@ struct RESPRequestParser {
     /// Position of the next item. ``rewind(to:)`` can return to it until the next feed.
     var mark: Int { start }
 
+    /// Whether no request has arrived in part.
+    var isBetweenRequests: Bool { start == batch.count && !streaming }
+
     /// Goes back to `mark`, so that ``next()`` returns the same items again.
     mutating func rewind(to mark: Int) {
         start = mark

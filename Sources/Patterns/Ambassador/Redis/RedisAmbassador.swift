@@ -20,6 +20,9 @@ public final class RedisAmbassador: ProgressSource {
     var generator: SeededGenerator
     var flow: RedisFlow = RedisFlow()
     private var hasReportedCheck: Bool = false
+    private var stopping: GracefulStop?
+    /// Ends within the default grace period of a pod.
+    private static let closeLimit: TimeSpan = .seconds(20)
 
     public init(loop: EventLoop, options: RedisAmbassadorOptions, report: @escaping Report = reportToStandardError) {
         self.loop = loop
@@ -69,8 +72,29 @@ public final class RedisAmbassador: ProgressSource {
     public var activeNotices: ActiveNotices { topology.masterBlocker.map { [.noMaster: $0] } ?? [:] }
     public var flows: [FlowAccount] { [flow.account] }
 
+    /// Stops once the commands that were taken have been answered. A second call stops at once.
+    public func finish(_ done: @escaping () -> Void) {
+        guard stopping == nil, !sessions.isEmpty else {
+            stop()
+            return done()
+        }
+        let last: [UInt64: UInt64] = sessions.compactMapValues(\.slots.lastNumber)
+        stopping = GracefulStop(loop: loop, closeLimit: RedisAmbassador.closeLimit) { [unowned self] in
+            last.contains { sessions[$0.key]?.slots.contains($0.value) == true }
+        } closeIdle: { [unowned self] in
+            listener.take()?.closeAfterAccepting()
+            each { $0.endBetweenCommands() }
+            return sessions.count
+        } then: { [unowned self] unfinished in
+            if unfinished > 0 { report("ambassador: stopped with unfinished commands on \(unfinished) connections") }
+            stop()
+            done()
+        }
+    }
+
     /// Closes the listener and every connection.
     public func stop() {
+        stopping?.cancel()
         listener?.close()
         listener = nil
         policyFile?.close()

@@ -359,6 +359,21 @@ final class RedisSession {
         return true
     }
 
+    /// Takes no more commands, unless the client is within one or within a transaction. The ambassador repeats this call
+    /// while it stops.
+    func endBetweenCommands() {
+        switch mode {
+        case .tunnel: return close()
+        case .commands: if parser.isBetweenRequests, !isStalled, !router.inMulti, !client.hasUnreadInput { end() }
+        case .draining: end()
+        case .ending, .closed: break
+        }
+        // Redis ends a blocking command at a half-close. A full close would lose an element that it has just popped.
+        if let head = slots.first, head.isBarrier, case .plain = head.kind, head.firstByte == 0 {
+            master?.stream?.shutdown()
+        }
+    }
+
     func end() {
         guard endRequests() else { return }
         if let head = slots.first, head.isFatal { slots.removeAll() }

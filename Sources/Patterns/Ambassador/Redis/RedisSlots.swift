@@ -73,6 +73,7 @@ struct RedisSlots {
     var count: Int { slots.count }
     var isEmpty: Bool { slots.isEmpty }
     var first: RedisSlot? { slots.first }
+    var lastNumber: UInt64? { isEmpty ? nil : firstNumber + UInt64(count - 1) }
 
     /// False for a request whose reply is no longer wanted.
     func contains(_ number: UInt64) -> Bool {
