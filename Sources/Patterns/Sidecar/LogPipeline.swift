@@ -79,6 +79,10 @@ final class LogPipeline {
     /// The sizes of the open files at the last scan that found them unchanged.
     private var sizes: [FileIdentity: UInt64] = [:]
     private var isFinishing = false
+    /// From this time on, a stopping pipeline reads to the end of the files only once more. An application that keeps
+    /// writing, as while its sidecar is replaced, would otherwise keep the sidecar from ever finishing.
+    private var followUntil: MonotonicTime = .distantFuture
+    private var hasStoppedReading: Bool = false
     private var isPumping = false
     private var hasScanned = false
     private var problems = LastingProblems()
@@ -285,7 +289,7 @@ final class LogPipeline {
         guard !isPumping else { return }
         isPumping = true
         defer { isPumping = false }
-        while sink.isReady {
+        while sink.isReady, !hasStoppedReading {
             var bytes: [UInt8] = []
             encoded = 0
             bytes.reserveCapacity(sink.batchBytes + LogPipeline.readBytes)
@@ -476,6 +480,7 @@ final class LogPipeline {
             report("sidecar: the last lines before \(path) was cut may not have reached \(target)")
             account.fail("\(path) was cut before its last lines were confirmed")
         }
+        hasStoppedReading = false
         sentOfCopies = [:]
         for source in sources {
             source.joiner.clear()
@@ -487,8 +492,9 @@ final class LogPipeline {
     // MARK: - The end
 
     /// Sends everything that is left, including unfinished lines. ``onFinished`` is called when all of it has arrived.
-    func finish() {
+    func finish(followingFor span: TimeSpan) {
         isFinishing = true
+        followUntil = loop.now + span
         pump()
     }
 
@@ -498,7 +504,8 @@ final class LogPipeline {
             !source.hasOpenRecords
                 && source.files.allSatisfy { $0.buffer.isEmpty && $0.readOffset >= $0.size && $0.isUnchanged }
         }
-        guard isAll else { return }
+        guard isAll || hasStoppedReading else { return }
+        hasStoppedReading = loop.now >= followUntil
         guard inFlight.isEmpty else { return sink.flush() }
         self.onFinished = nil
         onFinished()

@@ -132,7 +132,7 @@ public final class LogSidecar: SuppliedContainer, ProgressSource {
                 if left == 0 { self?.end() }
             }
         }
-        for pipeline in pipelines { pipeline.finish() }
+        for pipeline in pipelines { pipeline.finish(followingFor: options.grace) }
     }
 
     private func awaitProgress(for span: TimeSpan) {
