@@ -123,7 +123,7 @@ extension ClusterOracle {
         guard entry.term == raft.term || !inItsTerm else {
             throw Violation("node \(host.index) commits \(entry.position) in term \(raft.term)")
         }
-        func isDurable(in configuration: RaftConfiguration) -> Bool {
+        func isDurable(in configuration: RaftConfiguration, through index: UInt64? = nil) -> Bool {
             ClusterOracle.isMajority(of: configuration) { member in
                 // Count members whose disks were damaged or wiped. They may have acknowledged the entry before that,
                 // and their disks no longer show it.
@@ -131,9 +131,17 @@ extension ClusterOracle {
                 // The simulation may start a second process on a copy of a node's data, with the same id. Until the
                 // cluster refuses that process, its acknowledgements by datagram count for the original node.
                 return world.hosts.contains {
-                    $0.id == member && ($0.hasEverBeenSpoiled || $0.durableLast.index >= raft.commitIndex)
+                    $0.id == member && ($0.hasEverBeenSpoiled || $0.durableLast.index >= index ?? raft.commitIndex)
                 }
             }
+        }
+        // In one turn, a leader can commit a joint configuration, append the final one, commit more under that, and be
+        // deposed. Its successor then removes the final configuration from its log.
+        if !inItsTerm, raft.configuration.isJoint, let joint = host.log.configurations.last, joint < raft.commitIndex,
+            isDurable(in: raft.configuration, through: joint),
+            isDurable(in: RaftConfiguration(voters: raft.configuration.voters))
+        {
+            return
         }
         // The commit may put a new configuration into force, for example the one that ends a joint configuration. Then
         // the majority of the previous configuration decided.
