@@ -45,7 +45,7 @@ struct AwaitedObject: Sendable {
     fileprivate var hint: String {
         kind == "Pod"
             ? "see: coterie describe pod \(name)"
-            : "if the new pods never become ready: coterie rollout undo \(text)"
+            : "if the new pods never become ready: coterie rollout undo \(text), or correct their ConfigMap or Secret"
     }
 
     /// Waits until all objects are ready; without --timeout for as long as it takes. `onReady` receives each one's document.
