@@ -98,7 +98,8 @@ let patterns = inFolder(
         .target(
             name: "Ambassador",
             dependencies: [
-                "CResolver", "Model", "Wire", "Security", "EventLoop", "Transport", "Protocol", "Client", "PatternKit",
+                "CPlatform", "CResolver", "Model", "Wire", "Security", "EventLoop", "Transport", "Protocol", "Client",
+                "PatternKit",
             ]),
         .target(name: "Adapter", dependencies: ["Model", "Wire", "EventLoop", "Protocol", "PatternKit"]),
         .target(

@@ -193,6 +193,24 @@ def test_a_new_agent_does_not_let_a_bad_change_pass(new_cluster):
         assert applications(client) == before
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("words", [("redis", "--master"), ("tcp", "--to")])
+def test_a_worker_is_not_refused_while_its_ambassador_is_replaced(new_cluster, words):
+    def worker(version, server="db:6379"):
+        proxy = container("proxy", "coterie", "ambassador", *words, server, "--listen", "127.0.0.1:6379", env=[{"name": "V", "value": version}])
+        return workload("StatefulSet", "web", 1, container("app", "sh", "-c", "while :; do redis-cli incr jobs; done 2>&1"), [proxy])
+
+    with new_cluster(1) as cluster:
+        client = start_redis(cluster)
+        for version in "123456":
+            roll_out(client, worker(version))
+        lines = client.run("logs", "web-0", "-c", "app").splitlines()
+        assert lines and lines == [str(number + 1) for number in range(len(lines))]
+        assert apply(client, worker("7", server="typo"), seconds=5).returncode != 0
+        until("the port is closed", lambda: "refused" in client.run("logs", "web-0", "-c", "app", "--tail", "1"))
+        roll_out(client, worker("8"))
+
+
 @pytest.mark.parametrize("replicas", [3, long(50)])
 def test_the_first_connection_to_an_ambassador_works(new_cluster, replicas):
     with new_cluster(1) as cluster:

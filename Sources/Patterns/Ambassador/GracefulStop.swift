@@ -3,7 +3,7 @@ import EventLoop
 import Model
 
 /// First the ambassador serves on until the requests that were open at the signal are answered. Its successor cannot
-/// listen before it has exited, so refusing clients during that wait would be an outage. Then it closes each connection
+/// start before it has exited, so other clients would have to wait as long. Then it closes each connection
 /// between two requests.
 final class GracefulStop {
     /// Limits the first stage, because a blocking command may never be answered.

@@ -49,7 +49,7 @@ public final class TCPAmbassador: ProgressSource {
     }
 
     public func start() throws(CoterieError) {
-        let listener = try openListener(loop: loop, at: options.listen, environment: options.inherited)
+        let listener = try ListenerHandover.open(loop: loop, at: options.listen, inherited: options.inherited)
         listener.onConnection = { [weak self] stream in
             guard let self else { return stream.close() }
             connections.add(stream, by: route, counter: counter)
@@ -64,7 +64,7 @@ public final class TCPAmbassador: ProgressSource {
 
     /// Stops once the server has answered on the open connections. A second call stops at once.
     public func finish(_ done: @escaping () -> Void) {
-        guard stopping == nil, connections.count > 0 else {
+        guard stopping == nil else {
             stop()
             return done()
         }
@@ -73,7 +73,7 @@ public final class TCPAmbassador: ProgressSource {
             open.formIntersection(connections.busy(pause: TCPAmbassador.answerPause))
             return !open.isEmpty
         } closeIdle: { [unowned self] in
-            listener.take()?.closeAfterAccepting()
+            ListenerHandover.close(listener.take())
             connections.closeIdle()
             return connections.count
         } then: { [unowned self] _ in

@@ -43,7 +43,7 @@ public final class RedisAmbassador: ProgressSource {
                 self?.checkPolicy()
             }
         }
-        let listener = try openListener(loop: loop, at: options.listen, environment: options.inherited)
+        let listener = try ListenerHandover.open(loop: loop, at: options.listen, inherited: options.inherited)
         listener.onConnection = { [weak self] stream in self?.accept(stream) }
         self.listener = listener
         topology.onMasterChange = { [weak self] in self?.each { $0.masterChanged() } }
@@ -74,7 +74,7 @@ public final class RedisAmbassador: ProgressSource {
 
     /// Stops once the commands that were taken have been answered. A second call stops at once.
     public func finish(_ done: @escaping () -> Void) {
-        guard stopping == nil, !sessions.isEmpty else {
+        guard stopping == nil else {
             stop()
             return done()
         }
@@ -82,7 +82,7 @@ public final class RedisAmbassador: ProgressSource {
         stopping = GracefulStop(loop: loop, closeLimit: RedisAmbassador.closeLimit) { [unowned self] in
             last.contains { sessions[$0.key]?.slots.contains($0.value) == true }
         } closeIdle: { [unowned self] in
-            listener.take()?.closeAfterAccepting()
+            ListenerHandover.close(listener.take())
             each { $0.endBetweenCommands() }
             return sessions.count
         } then: { [unowned self] unfinished in

@@ -25,6 +25,7 @@ final class RedisSession {
     let topology: RedisTopology
     let id: UInt64
     let client: ByteStream
+    private let acceptedAt: MonotonicTime
     var mode = Mode.commands
     private var parser = RESPRequestParser()
     var router = RedisRouter()
@@ -84,6 +85,7 @@ final class RedisSession {
         self.loop = loop
         self.id = id
         self.client = client
+        acceptedAt = loop.now
     }
 
     func start() {
@@ -359,12 +361,16 @@ final class RedisSession {
         return true
     }
 
+    /// Whether the client has just connected, and is about to send its first command.
+    private var isUnused: Bool { parser.batch.isEmpty && loop.now - acceptedAt < .seconds(1) }
+
     /// Takes no more commands, unless the client is within one or within a transaction. The ambassador repeats this call
     /// while it stops.
     func endBetweenCommands() {
         switch mode {
         case .tunnel: return close()
-        case .commands: if parser.isBetweenRequests, !isStalled, !router.inMulti, !client.hasUnreadInput { end() }
+        case .commands:
+            if parser.isBetweenRequests, !isStalled, !router.inMulti, !client.hasUnreadInput, !isUnused { end() }
         case .draining: end()
         case .ending, .closed: break
         }
