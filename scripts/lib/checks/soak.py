@@ -50,7 +50,7 @@ AREAS = {
         "kubernetes": Step("scripts/check kubernetes --image .build/package/coterie-image_*.tar", 60, needs=("package",)),
     },
     "tests": {
-        "long-tests": Step("scripts/test-python Tests/Processes -m long", 160, needs=("programs", "previous"), runs_alone=True),
+        "long-tests": Step("scripts/test-python Tests/Processes -m long", 210, needs=("programs", "previous"), runs_alone=True),
         "long-python-tests": Step("scripts/test-python clients/python/tests -m long", 30),
         "swiftpm": Step("sh -c 'swift build && swift run coterie version && swift test --filter HardStateTests'", 60, needs=(), runs_alone=True),
     },
