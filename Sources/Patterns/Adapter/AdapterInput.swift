@@ -41,6 +41,8 @@ final class AdapterInput {
     var unanswered = 0
     /// The number of invalid records since `acknowledged`.
     var skipped: Int = 0
+    /// The end of the last record that was converted since `acknowledged`, and the value of `skipped` there.
+    var converted: (end: InputPosition, skipped: Int)?
     /// The file's size and times when its end was last reached; nil while there is more to read.
     var readStamp: FileStamp?
     /// True if the writer seems to be done but the buffer holds no valid record. Parsing waits until the file changes.
@@ -78,6 +80,12 @@ final class AdapterInput {
 
     /// The beginning of the buffer.
     var position: InputPosition { InputPosition(offset: file.bufferOffset, line: file.line, checksum: checksum) }
+
+    func checkpoint(at position: InputPosition) -> Checkpoint {
+        var checkpoint: Checkpoint = file.checkpoint(offset: position.offset, line: position.line)
+        checkpoint.setContentChecksum(position.checksum)
+        return checkpoint
+    }
 
     /// Drops the buffer up to a position in it.
     func consume(to position: InputPosition) {
@@ -130,6 +138,7 @@ final class AdapterInput {
         checksum = acknowledged.checksum
         unanswered = 0
         skipped = 0
+        converted = nil
         moved()
     }
 

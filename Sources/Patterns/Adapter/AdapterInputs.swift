@@ -37,6 +37,12 @@ final class AdapterInputs {
     private let loop: EventLoop
     private let checkpoints: CheckpointFile
     private let outputs: OutputHistory
+    /// Nil until the first scan.
+    private var unclaimed: UnclaimedCheckpoints?
+    /// Nil with `--filter`.
+    private var skippedRuns: SkippedRuns?
+    /// The files whose skipped records are to be read again, until they are opened.
+    private var rewound: Set<FileIdentity> = []
     let findings: AdapterFindings
     private let report: Report
     /// The open groups.
@@ -76,6 +82,14 @@ final class AdapterInputs {
         for checkpoint in checkpoints.checkpoints.values {
             recordedLengths[checkpoint.output] = max(recordedLengths[checkpoint.output] ?? 0, checkpoint.outputOffset)
         }
+        guard case .records = options.work else { return }
+        let runs = SkippedRuns(options: options, source: source)
+        do throws(CoterieError) {
+            rewound = try runs.rewind(checkpoints)
+            skippedRuns = runs
+        } catch {
+            report("adapter: skipped records cannot be read again: \(error.message)")
+        }
     }
 
     func isUnchanged(_ file: FoundFile) -> Bool { finished[file.identity] == file.stamp }
@@ -96,6 +110,13 @@ final class AdapterInputs {
         reportSuppressed()
         var files = Dictionary(grouping: found, by: \.name)
         let present = Set(found.lazy.map(\.identity))
+        if unclaimed == nil {
+            unclaimed = UnclaimedCheckpoints(
+                checkpoints.checkpoints.values.filter {
+                    !present.contains($0.file) && $0.file != FileIdentity(name: $0.name)
+                })
+        }
+        for file in unclaimed?.claim(found.lazy.map { ($0.identity, $0.name) }) ?? [] { checkpoints.remove(file) }
         for group in groups { update(group, files.removeValue(forKey: group.name) ?? [], present: present) }
         groups.removeAll { $0.inputs.isEmpty }
         // Groups that waited longest stay in front.
@@ -103,6 +124,7 @@ final class AdapterInputs {
         for name in names { if let group = files.removeValue(forKey: name) { waiting.append(group) } }
         let held = Set(groups.lazy.flatMap(\.inputs).map(\.file.identity))
         forget { !present.contains($0) && !held.contains($0) }
+        skippedRuns?.remove { checkpoints.checkpoints[$0] == nil }
         for identity in finished.keys.filter({ !present.contains($0) }) { finished[identity] = nil }
         _ = openWaiting()
     }
@@ -120,7 +142,12 @@ final class AdapterInputs {
             checkpoint.outputOffset = length
             checkpoints.save(checkpoint)
         }
-        checkpoints.remove(where: isGone)
+        checkpoints.remove { isGone($0) && unclaimed?.contains($0) != true }
+        // An unclaimed checkpoint may outlive its output, and must not truncate a file that reuses the inode.
+        for var checkpoint in checkpoints.checkpoints.values.filter({ isGone($0.file) }) {
+            (checkpoint.output, checkpoint.outputOffset) = (FileIdentity(device: 0, inode: 0), 0)
+            checkpoints.save(checkpoint)
+        }
     }
 
     private func update(_ group: AdapterGroup, _ found: [FoundFile], present: Set<FileIdentity>) {
@@ -174,6 +201,10 @@ final class AdapterInputs {
             file.grown = loop.now
             finished[item.identity] = nil
             let input = AdapterInput(file: file, checkpoint: checkpoint, source: source, options: options)
+            if rewound.remove(item.identity) != nil, !item.isRewritten, file.bufferOffset == checkpoint?.offset {
+                tell("\(item.path): the last records, which were skipped with other options, are read again")
+                return input
+            }
             guard file.bufferOffset == 0 else { return input }
             // Save a checkpoint at once, so that later scans recognize the file after a rotation.
             acknowledgeAll(input, output: nil)
@@ -363,11 +394,12 @@ final class AdapterInputs {
     /// Saves that `input` is processed up to `position`, and how long the output is at this point. Without an output, the
     /// length in the last checkpoint stays.
     func acknowledge(_ input: AdapterInput, to position: InputPosition, output: AppendedOutput?) {
+        let runStart: Checkpoint? = startOfSkippedRun(in: input)
+        input.converted = nil
         input.acknowledged = position
         findings.account.failed += input.skipped
         input.skipped = 0
-        var checkpoint = input.file.checkpoint(offset: position.offset, line: position.line)
-        checkpoint.setContentChecksum(position.checksum)
+        var checkpoint: Checkpoint = input.checkpoint(at: position)
         if let output {
             checkpoint.output = output.identity
             checkpoint.outputOffset = output.length
@@ -376,6 +408,15 @@ final class AdapterInputs {
             checkpoint.outputOffset = last.outputOffset
         }
         if let error = checkpoints.save(checkpoint) { tell("\(error)") }
+        do throws(CoterieError) { try skippedRuns?.record(from: runStart, to: checkpoint) } catch { tell("\(error)") }
+    }
+
+    /// Where the records begin that were skipped since the last converted one; nil if there are none.
+    private func startOfSkippedRun(in input: AdapterInput) -> Checkpoint? {
+        guard let skippedRuns else { return nil }
+        if let (end, skipped) = input.converted { return input.skipped > skipped ? input.checkpoint(at: end) : nil }
+        let last: Checkpoint = input.checkpoint(at: input.acknowledged)
+        return skippedRuns.start(ofRunTo: last) ?? (input.skipped > 0 ? last : nil)
     }
 
     /// Acknowledges everything that was taken from the buffer.

@@ -113,10 +113,12 @@ final class RecordConverter: AdapterEngine {
         var out: [UInt8] = []
         var hasRecords = false
         let earlier: Int = writer.count
-        inputs.take(from: input, ending: ending) { read, line, _ in
+        inputs.take(from: input, ending: ending) { read, line, end in
+            let before: Int = writer.count
             shape.apply(to: read, writer: &writer, out: &out) {
                 inputs.skip(line: line, of: input, $0)
             }
+            if writer.count > before { input.converted = (end, input.skipped) }
             hasRecords = true
         }
         for note in writer.notes.take() { inputs.tell("\(group.path): \(note)") }

@@ -85,6 +85,7 @@ final class LogPipeline {
     private var hasStoppedReading: Bool = false
     private var isPumping = false
     private var hasScanned = false
+    private var unclaimed: UnclaimedCheckpoints = UnclaimedCheckpoints([])
     private var problems = LastingProblems()
 
     private static let readBytes = 64 << 10
@@ -166,10 +167,20 @@ final class LogPipeline {
     }
 
     /// Updates the list of files after a scan. `found` is sorted by container, with the oldest files first.
-    func reconcile(_ found: [FoundLog]) {
+    /// `covers` tells whether the options select the log of a name, even if it has no file.
+    func reconcile(_ found: [FoundLog], covers: (String) -> Bool = { _ in true }) {
         problems.beginScan()
         unreadable = nil
-        if !hasScanned { reportMissing(found) }
+        let present = Set(found.map(\.identity))
+        if !hasScanned {
+            let names: Set<String> = Set(found.map(\.container))
+            let others: [Checkpoint] = checkpoints.checkpoints.values.filter {
+                !present.contains($0.file) && !names.contains($0.name) && !covers($0.name)
+            }
+            unclaimed = UnclaimedCheckpoints(others)
+            reportMissing(found, except: others.map(\.name))
+        }
+        for file in unclaimed.claim(found.lazy.map { ($0.identity, $0.container) }) { checkpoints.remove(file) }
         hasScanned = true
         for source in sources {
             for file in source.files {
@@ -217,10 +228,9 @@ final class LogPipeline {
         }
         self.sizes = sizes
         sources.removeAll { $0.files.isEmpty && !$0.hasOpenRecords }
-        let present = Set(found.map(\.identity))
         let held = Set(sources.flatMap { $0.files.map(\.identity) })
         sentOfCopies = sentOfCopies.filter { present.contains($0.key) }
-        checkpoints.remove { !present.contains($0) && !held.contains($0) }
+        checkpoints.remove { !present.contains($0) && !held.contains($0) && !unclaimed.contains($0) }
         pump()
     }
 
@@ -239,8 +249,8 @@ final class LogPipeline {
 
     /// Warns about each log that has checkpoints from the last run but no file that matches them, since lines may have
     /// been lost.
-    private func reportMissing(_ found: [FoundLog]) {
-        var missing = Set(checkpoints.checkpoints.values.map(\.name))
+    private func reportMissing(_ found: [FoundLog], except uncovered: [String]) {
+        var missing = Set(checkpoints.checkpoints.values.map(\.name)).subtracting(uncovered)
         for log in found {
             if let checkpoint = checkpoints.checkpoints[log.identity], checkpoint.describes(log.path) {
                 missing.remove(checkpoint.name)

@@ -266,7 +266,7 @@ public final class LogSidecar: SuppliedContainer, ProgressSource {
         for pipeline in pipelines {
             let files: [FoundLog] = pipeline.findFiles(with: &search)
             currentNames.formUnion((logs + files).lazy.filter { $0.age == 0 }.map { lastComponent($0.path) })
-            pipeline.reconcile(logs + files)
+            pipeline.reconcile(logs + files, covers: covers)
         }
         askForWorkload()
     }
@@ -301,6 +301,16 @@ public final class LogSidecar: SuppliedContainer, ProgressSource {
             found.append(FoundLog(container: container, path: path, identity: identity, isCRI: true, age: age))
         }
         return found.sorted { ($0.container, $1.age) < ($1.container, $0.age) }
+    }
+
+    /// True if the options select the log of this name, which is that of a container or of a plain file.
+    private func covers(_ name: String) -> Bool {
+        if options.containers.contains(name) { return true }
+        // The name of a container has no dot.
+        if options.files.isEmpty { return wants(name) && !name.contains(".") }
+        return options.files.contains { pattern in
+            fnmatch(lastComponent(pattern), name, 0) == 0 && !matches(of: parentDirectory(pattern)).isEmpty
+        }
     }
 
     private func wants(_ container: String) -> Bool {

@@ -89,6 +89,42 @@ struct AdapterChangeTests {
         #expect(!output.names().contains("a.in.old-1"))
     }
 
+    @Test(arguments: ["/*.ni", "/typo/*.in"], [false, true])
+    func aCorrectedWatchRepeatsNothing(_ typo: String, isRewritten: Bool) throws {
+        let test = try TestLoop()
+        var options: RecordAdapterOptions = try options("csv id")
+        for (id, pattern) in ["/*.in", typo, typo, "/*.in"].enumerated() {
+            if isRewritten && id == 1 { input.overwrite("a.in", "") }
+            input.append("a.in", "id=\(id)\n")
+            options.watch = [input.path + pattern]
+            #expect(try test.adaptOnce(options) == 0)
+        }
+        #expect(output.lines("a.in") == ["id", "0", "1", "2", "3"])
+        #expect(test.hasSaid("rewritten or replaced") == isRewritten)
+    }
+
+    @Test(arguments: ["logfmt", "json"]) func aCorrectedFormatConvertsWhatWasSkipped(_ first: String) throws {
+        let test = try TestLoop()
+        var options: RecordAdapterOptions = try options("csv id")
+        for (id, from) in [first, "json", "json", "logfmt", "json", "logfmt"].enumerated() {
+            input.append("a.in", "id=\(id)\n")
+            options.work = try .formats(from, "csv")
+            #expect(try test.adaptOnce(options) == 0)
+        }
+        #expect(output.lines("a.in") == ["id", "0", "1", "2", "3", "4", "5"])
+        #expect(!test.hasSaid("rewritten or replaced"))
+    }
+
+    @Test func onlyOtherOptionsReadTheLastSkippedRecordsAgain() throws {
+        input.append("a.in", "id=0\n{\"id\":1}\nid=2\n")
+        for (from, isTold) in [("json", true), ("json", false), ("logfmt", true), ("lines", false)] {
+            let test = try TestLoop()
+            #expect(try test.adaptOnce(RecordAdapterOptions(input, output, .formats(from, "logfmt"))) == 0)
+            #expect(test.hasSaid("skipped") == isTold)
+        }
+        #expect(output.lines("a.in") == ["id=1", "id=2"])
+    }
+
     @Test func aReportIsConvertedAgain() throws {
         input.append("a.in", "id=1 who=x\n")
         for text in ["csv report id", "csv report ; person=who id"] { try TestLoop().adaptOnce(options(text)) }

@@ -52,6 +52,23 @@ struct LogSidecarTests {
         stop(test, sidecar)
     }
 
+    @Test(arguments: ["plain.tx", "typo/plain.txt"]) func correctedOptionsRepeatNothing(_ typo: String) throws {
+        let test = try TestLoop()
+        let server = try ByteServer(test.loop)
+        var options = try options("tcp://\(server.address)")
+        for (round, (container, file)) in [("app", "plain.txt"), ("ap", typo), ("app", "plain.txt")].enumerated() {
+            logs.append("app.log", line("c\(round)"))
+            logs.append("plain.txt", "f\(round)\n")
+            (options.containers, options.files) = ([container], ["\(logs.path)/\(file)"])
+            let sidecar = LogSidecar(loop: test.loop, options: options, report: test.report)
+            try sidecar.start()
+            stop(test, sidecar)
+        }
+        #expect(test.run { server.lines.count >= 6 })
+        #expect(messages(server.lines).sorted() == ["c0", "c1", "c2", "f0", "f1", "f2"])
+        #expect(!test.hasSaid("moved or compressed"))
+    }
+
     @Test func aTracebackIsOneRecordAcrossARotationAndAnOutage() throws {
         let test = try TestLoop()
         let server = try ByteServer(test.loop)
