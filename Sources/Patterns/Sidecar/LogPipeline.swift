@@ -251,6 +251,9 @@ final class LogPipeline {
     /// been lost.
     private func reportMissing(_ found: [FoundLog], except uncovered: [String]) {
         var missing = Set(checkpoints.checkpoints.values.map(\.name)).subtracting(uncovered)
+        for name in Set(uncovered).sorted() {
+            report("sidecar: no file of \(name) is found with these options; its last lines wait until one is")
+        }
         for log in found {
             if let checkpoint = checkpoints.checkpoints[log.identity], checkpoint.describes(log.path) {
                 missing.remove(checkpoint.name)
