@@ -175,6 +175,9 @@ extension Integration {
                 try await eventually("three voters again", within: 40) {
                     try await cluster.status(survivor)["voters"]?.arrayValue?.count == 3
                 }
+                // The status lists three voters during the joint configuration too, which still needs the survivor. The
+                // first write commits that configuration, and the second the final one.
+                for _ in 0..<2 { try await cluster.ok(["queue", "put", "other"], via: survivor, input: "x") }
                 try await cluster.kill9(survivor)
                 let left = try await cluster.untilLeader(within: 20)
                 let jobs = try await Recovery.bodies(cluster, "t", via: left.socket)
