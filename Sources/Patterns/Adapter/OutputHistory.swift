@@ -77,7 +77,7 @@ final class OutputHistory {
             throw CoterieError(
                 .failed, "\(path) does not fit the adapter's options, and cannot be renamed: \(errnoText()); move it")
         }
-        report("adapter: \(path) does not fit the adapter's options, so it begins anew; the earlier output is \(kept)")
+        report("adapter: \(path) does not fit the adapter's options, so it starts over; the earlier output is \(kept)")
     }
 }
 
