@@ -51,7 +51,7 @@ COMMANDS = {
         "problems": ("checks.problems", "twelve planted problems are listed with their causes, and a healthy application is not"),
         "ssh-hosts": ("checks.ssh_hosts", "the wheel and `up --hosts` on Debian 11, 12 and 13, and a worker under Slurm"),
         "vm": ("vm.main", "the package on virtual machines"),
-        "kubernetes": ("kubernetes", "Coterie and the patterns on a one-node Kubernetes"),
+        "kubernetes": ("kubernetes", "Coterie and the patterns on a three-node Kubernetes"),
         "guestbook": ("checks.guestbook", "no request fails while an application and its hosts are updated"),
         "shop": ("checks.shop", "all six patterns under traffic, through rollouts, a Redis switchover and a stalled log server"),
         "images": ("checks.images", "four programs from Debian images, with root and rootless agents"),

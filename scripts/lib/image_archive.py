@@ -71,8 +71,13 @@ def write(path, name, files, config, time=0):
         file.write(archive(everything))
 
 
+def write_coterie(path, name, program, console=None, notices=None, time=0):
+    """The image of Coterie, whose programs need no library."""
+    files = [(program, "usr/bin/coterie", 0o755), (console, "usr/bin/coterie-console", 0o755), (notices, "usr/share/doc/coterie/NOTICES", 0o644)]
+    write(path, name, [file for file in files if file[0]],
+          {"Entrypoint": ["coterie"], "Env": ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"]}, time)
+
+
 if __name__ == "__main__":
-    # The image of Coterie: one program, which needs no library.
-    path, name, program, time, notices = sys.argv[1:]
-    write(path, name, [(program, "usr/bin/coterie", 0o755), (notices, "usr/share/doc/coterie/NOTICES", 0o644)],
-          {"Entrypoint": ["coterie"], "Env": ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"]}, int(time))
+    path, name, program, time, notices, *console = sys.argv[1:]
+    write_coterie(path, name, program, *console, notices=notices, time=int(time))

@@ -11,15 +11,16 @@ import tarfile
 import time
 
 import debian_images
+import image_archive
 import kubernetes_cluster
 import kubernetes_fields
 import small_pods
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 NAMESPACE = "trial"
-# Debian with what the examples call: a shell, awk and redis-cli. The servers of two examples run from it, too.
+# Debian with what the examples call: a shell, awk, redis-cli, xz and Python. The servers of two examples run from it, too.
 TOOLS = "docker.io/debian/tools:12"
-debian_images.IMAGES["tools"] = {"packages": "redis-server netcat-openbsd", "config": {"Cmd": ["bash"]}}
+debian_images.IMAGES["tools"] = {"packages": "redis-server netcat-openbsd python3 xz-utils", "config": {"Cmd": ["bash"]}}
 
 SERVERS = """
 apiVersion: v1
@@ -48,8 +49,9 @@ spec: {clusterIP: None, selector: {app: servers}, publishNotReadyAddresses: true
 
 
 class Trial:
-    def __init__(self, cluster):
+    def __init__(self, cluster, binaries=None):
         self.cluster = cluster
+        self.binaries = binaries or os.path.join(ROOT, ".build/release")
         self.fails = 0
 
     def kubectl(self, *words, **options):
@@ -110,7 +112,7 @@ class Trial:
         # Pods are refused until the namespace has its account.
         self.until(lambda: self.cluster.kubectl("--namespace", "small", "get", "serviceaccount", "default"))
         theirs = small_pods.outputs(lambda words, text: self.cluster.kubectl("--namespace", "small", *words, input=text), list(small_pods.CASES))
-        ours = small_pods.on_own_cluster(os.path.join(ROOT, ".build/release"), archive)
+        ours = small_pods.on_own_cluster(self.binaries, archive)
         for name, case in small_pods.CASES.items():
             self.say("container: " + name, ours[name] == (case.differs or theirs[name]), kubernetes=theirs[name], coterie=ours[name])
 
@@ -223,7 +225,7 @@ class Trial:
         self.kubectl("rollout", "status", "statefulset/coterie", "--timeout", "3m", timeout=200)
         done = self.kubectl("rollout", "status", "deployment/reporter", "--timeout", "2m", timeout=200)
         self.say("kubectl rollout restart", "successfully" in done)
-        # From anywhere: here from the node itself, with the credential as a file.
+        # From anywhere: here from outside the nodes, with the credential as a file.
         secret = json.loads(self.kubectl("get", "secret", "words-coterie", "-o", "json"))["data"]["key"]
         key = self.cluster.secret_file("pool.key", secret)
         address = self.kubectl("get", "pods", "-l", "app.kubernetes.io/instance=words-root", "-o", "jsonpath={.items[0].status.podIP}")
@@ -303,29 +305,45 @@ def tools_image(cluster):
     archive = cluster.path("tools.tar")
     with tarfile.open(archive, "w") as file:
         file.add(directory, ".")
-    cluster.import_image(archive)
-    cluster.ctr("images", "tag", "debian/tools:12", TOOLS)
+    return cluster.import_image(archive)[TOOLS]
+
+
+def coterie_image(cluster, binaries):
+    """Makes the image of scripts/package from the static programs in a directory, and returns its archive."""
+    program, console = (os.path.join(binaries, name) for name in ("coterie-static", "coterie-console-static"))
+    version = json.loads(kubernetes_cluster.run(program, "version", "--json", timeout=30))["version"]
+    archive = cluster.path("coterie.tar")
+    image_archive.write_coterie(archive, "coterie:" + version, program, console if os.path.exists(console) else None)
+    return archive
+
+
+def load_coterie(cluster, image):
+    cluster.import_image(image)
+    cluster.take_program(image)
 
 
 def main():
     parser = argparse.ArgumentParser(prog="scripts/check kubernetes")
     trials = ["alone", "patterns", "fields", "standing", "credentials", "operations", "replacement", "election", "containers"]
     parser.add_argument("--only", nargs="+", choices=trials, default=trials)
-    parser.add_argument("--image", type=os.path.abspath)
+    source = parser.add_mutually_exclusive_group()
+    source.add_argument("--image", type=os.path.abspath)
+    source.add_argument("--binaries", type=os.path.abspath, metavar="DIR", help="make the image from the static programs in DIR")
     options = parser.parse_args()
+    if options.binaries and not os.path.exists(options.binaries + "/coterie-static"):
+        parser.error(f"{options.binaries} has no coterie-static, which scripts/build-release makes")
     if os.geteuid() != 0:
         sys.exit("scripts/check kubernetes: needs root")
     image = options.image
-    if not image:
+    if not image and not options.binaries:
         lines = subprocess.run([os.path.join(ROOT, "scripts/package"), "--no-build"], check=True, stdout=subprocess.PIPE, text=True).stdout.split()
         image = next(line for line in lines if "image" in os.path.basename(line))
     cluster = kubernetes_cluster.Cluster()
     try:
         cluster.up()
-        cluster.import_image(image)
-        cluster.take_program(image)
+        load_coterie(cluster, image or coterie_image(cluster, options.binaries))
         tools_image(cluster)
-        trial = Trial(cluster)
+        trial = Trial(cluster, options.binaries)
         trial.start()
         for name in trials:
             if name in options.only:
