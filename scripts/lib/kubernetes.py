@@ -14,10 +14,10 @@ import debian_images
 import image_archive
 import kubernetes_cluster
 import kubernetes_fields
+import kubernetes_node_loss
 import small_pods
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-NAMESPACE = "trial"
 # Debian with what the examples call: a shell, awk, redis-cli, xz and Python. The servers of two examples run from it, too.
 TOOLS = "docker.io/debian/tools:12"
 debian_images.IMAGES["tools"] = {"packages": "redis-server netcat-openbsd python3 xz-utils", "config": {"Cmd": ["bash"]}}
@@ -49,13 +49,14 @@ spec: {clusterIP: None, selector: {app: servers}, publishNotReadyAddresses: true
 
 
 class Trial:
-    def __init__(self, cluster, binaries=None):
+    def __init__(self, cluster, binaries=None, namespace="trial"):
         self.cluster = cluster
+        self.namespace = namespace
         self.binaries = binaries or os.path.join(ROOT, ".build/release")
         self.fails = 0
 
     def kubectl(self, *words, **options):
-        return self.cluster.kubectl("--namespace", NAMESPACE, *words, **options)
+        return self.cluster.kubectl("--namespace", self.namespace, *words, **options)
 
     def coterie(self, *words, **options):
         return self.kubectl("exec", "-i", "coterie-0", "--", "coterie", *words, **options)
@@ -82,8 +83,8 @@ class Trial:
     # The trials, in order
 
     def start(self):
-        self.cluster.kubectl("create", "namespace", NAMESPACE)
-        self.cluster.kubectl("label", "namespace", NAMESPACE, "pod-security.kubernetes.io/enforce=restricted")
+        self.cluster.kubectl("create", "namespace", self.namespace)
+        self.cluster.kubectl("label", "namespace", self.namespace, "pod-security.kubernetes.io/enforce=restricted")
         key = self.cluster.coterie("keygen", "--for", "kubernetes")
         self.kubectl("create", "-f", "-", input=key)
         self.kubectl("apply", "-k", os.path.join(ROOT, "cluster-configs/kubernetes"))
@@ -254,11 +255,26 @@ class Trial:
         self.say("all nodes replaced at once", works and working <= 15, allJobsDoneSeconds=working, oneLeaderSeconds=electing,
                  jobs=300, lost=len(wanted - set(self.done_jobs())), addresses=[before, after])
 
+    def power(self):
+        self.node_loss("power-loss", self.cluster.power_off, self.cluster.power_on)
+
+    def link(self):
+        self.node_loss("cut-link", lambda node: self.cluster.set_link(node, False), lambda node: self.cluster.set_link(node, True))
+
+    def node_loss(self, name, fail, repair):
+        trial = Trial(self.cluster, self.binaries, name)
+        try:
+            trial.start()
+            kubernetes_node_loss.NodeLoss(trial, TOOLS).run(name, fail, repair)
+        finally:
+            self.fails += trial.fails
+            trial.kubectl("delete", "namespace", name, "--wait=false")
+
     def election(self, runs=7):
         """The holder of a Lease is killed: how long until another has it? Beside it client-go with its defaults, in kube-scheduler."""
-        account = self.cluster.account(NAMESPACE)
-        self.cluster.kubectl("create", "role", "elector", "--verb=get,create,patch", "--resource=leases.coordination.k8s.io", "-n", NAMESPACE)
-        self.cluster.kubectl("create", "rolebinding", "elector", "--role=elector", f"--serviceaccount={NAMESPACE}:default", "-n", NAMESPACE)
+        account = self.cluster.account(self.namespace)
+        self.cluster.kubectl("create", "role", "elector", "--verb=get,create,patch", "--resource=leases.coordination.k8s.io", "-n", self.namespace)
+        self.cluster.kubectl("create", "rolebinding", "elector", "--role=elector", f"--serviceaccount={self.namespace}:default", "-n", self.namespace)
 
         def coterie(number):
             return self.cluster.spawn([self.cluster.program, "elector", "--election", "race", "--lease", "kubernetes", "--ttl", "5s", "--account",
@@ -267,7 +283,7 @@ class Trial:
 
         def client_go(number):
             return self.cluster.spawn([kubernetes_cluster.PROGRAMS + "/bin/kube-scheduler", "--kubeconfig=" + self.cluster.path("kubeconfig"),
-                                       "--leader-elect=true", "--leader-elect-resource-name=race-go", "--leader-elect-resource-namespace=" + NAMESPACE,
+                                       "--leader-elect=true", "--leader-elect-resource-name=race-go", "--leader-elect-resource-namespace=" + self.namespace,
                                        f"--secure-port={11000 + number}", "--cert-dir=" + self.cluster.path("certificates")])
 
         def holder(lease):
@@ -324,7 +340,7 @@ def load_coterie(cluster, image):
 
 def main():
     parser = argparse.ArgumentParser(prog="scripts/check kubernetes")
-    trials = ["alone", "patterns", "fields", "standing", "credentials", "operations", "replacement", "election", "containers"]
+    trials = ["alone", "patterns", "fields", "standing", "credentials", "operations", "replacement", "election", "containers", "power", "link"]
     parser.add_argument("--only", nargs="+", choices=trials, default=trials)
     source = parser.add_mutually_exclusive_group()
     source.add_argument("--image", type=os.path.abspath)
