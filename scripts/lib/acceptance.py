@@ -11,8 +11,8 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import acceptance_grep
 import acceptance_patterns
-import acceptance_readme
 import dockerfile
 from acceptance_host import Host
 from debian_images import Layout
@@ -122,8 +122,8 @@ def run(work: Path, build: Path, tally: Tally, *, only_package: bool = False) ->
             with acceptance_patterns.servers(server_layers, host) as servers:
                 host.run("coterie up --detach && coterie image import /mnt/images")
                 if name == "package":
-                    for case in acceptance_readme.CASES:
-                        record(tally, f"README's grep, {case}", functools.partial(acceptance_readme.check, host, case))
+                    for case in acceptance_grep.CASES:
+                        record(tally, f"quick start's grep, {case}", functools.partial(acceptance_grep.check, host, case))
                 for image in ("busybox", "debian"):
                     for check in acceptance_patterns.Patterns(host, servers, image).checks():
                         record(tally, f"{check.__name__} in {image}", check)

@@ -134,7 +134,7 @@ class Results:
 
 
 def all_pages():
-    return ["README.md", "cluster-configs/README.md"] + sorted(os.path.relpath(path, ROOT) for path in glob.glob(ROOT + "/docs/*/*.md"))
+    return ["README.md", "cluster-configs/README.md"] + sorted(glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True))
 
 
 def read(names):

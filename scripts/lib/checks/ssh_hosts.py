@@ -1,6 +1,7 @@
 """Installs the wheel as an ordinary user, and starts one cluster on Debian 11, 12 and 13 through ssh. Needs root and a network.
 
-It checks the wheel with auditwheel, the README's three commands, the Python guide's first example, and a worker under Debian's Slurm.
+It checks the wheel with auditwheel, the three commands of docs/start/ssh-hosts.md, the Python guide's first example, and a worker node
+under Debian's Slurm.
 Tests/Processes/test_ssh_hosts.py has the other cases, which CI runs.
 """
 

@@ -1,4 +1,4 @@
-"""Runs the first job for hosts in README.md, exactly as written there, and compares its output with plain grep's."""
+"""Runs the quick start's first job, exactly as written there, and compares its output with plain grep's."""
 
 import random
 import re
@@ -7,6 +7,7 @@ from pathlib import Path
 from acceptance_host import Host
 from fresh_system import ROOT, Failure
 
+PAGE = "docs/start/quick-start.md"
 GREP = 'grep " 500$"'
 COMPRESSED = "compressed log"
 # The number of lines in the log, and how many of them match.
@@ -20,12 +21,12 @@ CASES = {
 }
 
 
-def hosts_command() -> str:
-    section = Path(ROOT, "README.md").read_text(encoding="utf-8").partition("## Run on your hosts")[2]
-    found = re.search(r"(?m)^[ $]*(coterie scatter (?:.*\\\n)*.*)", section)
+def documented_command() -> str:
+    page = Path(ROOT, PAGE).read_text(encoding="utf-8")
+    found = re.search(r"(?m)^[ $]*(coterie scatter (?:.*\\\n)*.*)", page)
     parts = [GREP, "< access.log", "> errors.log"]
     if not found or not all(part in found[1] for part in parts):
-        raise Failure(f"the first `coterie scatter` command for hosts in README.md must contain: {', '.join(parts)}")
+        raise Failure(f"the first `coterie scatter` command in {PAGE} must contain: {', '.join(parts)}")
     return found[1]
 
 
@@ -46,5 +47,5 @@ def check(host: Host, case: str) -> None:
     host.run(f"{GREP} < access.log > expected.log; test $(wc -l < expected.log) = {matches}")
     if case == COMPRESSED:
         host.run("gzip access.log && mv access.log.gz access.log")
-    host.run(hosts_command())
+    host.run(documented_command())
     host.run("cmp expected.log errors.log")
