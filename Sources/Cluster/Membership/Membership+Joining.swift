@@ -37,7 +37,12 @@ extension Membership {
             if let index = seeds.firstIndex(where: { $0.address == address }) {
                 seeds[index].nextTry = now
                 seeds[index].wait = options.seedRetry
-            } else if seeds.count < Membership.seedLimit {
+            } else {
+                // The name of a seed can stand for ever new addresses, so an older address makes room.
+                if seeds.count == Membership.seedLimit {
+                    guard let old = seeds.firstIndex(where: { !addresses.contains($0.address) }) else { continue }
+                    seeds.remove(at: old)
+                }
                 seeds.append(
                     SeedAddress(address: address, nextTry: now, wait: options.seedRetry, isMe: address == me.address))
             }

@@ -101,6 +101,12 @@ extension Membership {
                 return
             }
             if let buried = tombstones[short] {
+                // A forgotten member that still runs must hear of its death, or it would never refute it.
+                if sender == short, record.incarnation <= buried {
+                    let death: Record = .dead(
+                        subject: short, incarnation: buried, accuser: me.id.short, evidence: .silence)
+                    send(.delta, to: sender, at: source, records: [death], news: false)
+                }
                 guard record.incarnation > buried, isPlausible(record.incarnation, after: buried) else { return }
             } else if record.incarnation > UInt64.max / 4 {
                 counters.incarnationsRefused += 1

@@ -461,6 +461,25 @@ import Testing
         #expect(bench.core.member(NodeID(high: 2, low: 1))?.state == .alive, "it came back")
     }
 
+    @Test func aForgottenMemberThatStillRunsIsToldOfItsDeath() throws {
+        var bench = bench(knowing: 3)
+        bench.receive(from: 1, [.dead(subject: 2, incarnation: 1, accuser: 1, evidence: .silence)])
+        bench.feed(.forget(NodeID(high: 2, low: 1)))
+        bench.effects = []
+        bench.receive(from: 2, [Bench.alive(2, 1)])
+        let death = Record.dead(subject: 2, incarnation: 1, accuser: 100, evidence: .silence)
+        #expect(try bench.sent().contains { $0.to == 2 && $0.1.records.contains(death) })
+    }
+
+    @Test func aNewSeedDisplacesTheOldestAtTheLimit() {
+        var bench = Bench()
+        let addresses = (0...Membership.seedLimit).map { SocketAddress.loopback(port: 9_000 + UInt16($0)) }
+        bench.feed(.join(addresses))
+        #expect(bench.core.seeds.map(\.address) == Array(addresses.dropLast()))
+        bench.feed(.join(Array(addresses.suffix(1))))
+        #expect(bench.core.seeds.map(\.address) == Array(addresses.dropFirst()))
+    }
+
     @Test func addressesThatCanNotBeDialledAreRefused() {
         var bench = Bench()
         let nowhere = Member(id: NodeID(high: 3, low: 1), name: "x", address: SocketAddress(host: .v4(0), port: 1))
