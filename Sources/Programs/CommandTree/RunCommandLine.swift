@@ -19,6 +19,7 @@ package func runCommandLine() -> Never {
         words = try Invocation.begin(arguments)
         // The parser's own `--version` does not support `--json`.
         if words == ["--version"] { words = ["version"] }
+        try OrphanReaper.runIfNeeded(for: words.first ?? "")
         if let container = JobContainer(words) {
             try container.run()
         } else {
