@@ -109,8 +109,8 @@ OPTIONS = [
         manifest=As(help="With streamLeaf: each line begins with an id, which its answer repeats. Default false."),
     ),
     Option(
-        "strict", kinds.SWITCH, "Run under bash -euo pipefail, start every shard from the same files, and make doubts errors.", Field(128),
-        level=4,
+        "strict", kinds.SWITCH, "Run under bash -euo pipefail, start every shard from the same files, and fail if input or results may be wrong.",
+        Field(128), level=4,
     ),
     Option(
         "setup", kinds.COMMAND, "A command that prepares each leaf's directory, once.", Field(20), level=2, in_service=True,

@@ -21,7 +21,7 @@ extension ContentCopies {
         if hasKnownKey, earlier.state == .running { return "\(last), is still running" }
         guard !hasKnownKey else {
             return
-                "earlier jobs had such shards, but their results have failed, are in doubt, were refreshed, or are gone"
+                "earlier jobs had such shards, but their results have failed, may be wrong, were refreshed, or are gone"
         }
         if earlier.cacheKeys.last?.context != context { parts += await differentData(of: job, from: earlier) }
         if parts.isEmpty, earlier.hasReleasedResults { return "the results of \(last), were removed to make room" }

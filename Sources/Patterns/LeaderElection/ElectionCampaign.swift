@@ -365,7 +365,7 @@ public final class ElectionCampaign: Candidate {
     /// continues with the same token.
     private func expired() {
         guard let view = current, view.isSelf, loop.now >= view.deadline else { return }
-        report("elector: leadership is in doubt: no renewal was answered in time")
+        report("elector: leadership is unconfirmed: no renewal was answered in time")
         current = nil
         onChange?()
         onTermOver?()

@@ -169,7 +169,7 @@ public final class KubernetesCampaign: Candidate {
             let holder = view.holder.lastIndex(of: "_").map { String(view.holder[..<$0]) } ?? view.holder
             return ElectionView(holder: holder, isSelf: view.isSelf, token: view.token, deadline: view.deadline)
         }
-        if led, current == nil, leftHandler == nil { report("elector: leadership is over or in doubt") }
+        if led, current == nil, leftHandler == nil { report("elector: leadership is over or unconfirmed") }
         if let current {
             expiry.start(after: max(current.deadline - now, .zero)) { [weak self] in self?.show() }
         } else {

@@ -53,7 +53,8 @@ package struct RootCommand: StrictCommand {
     @Option(help: ArgumentHelp("The job's id.", valueName: "id")) var gather: String?
     @Option(help: ArgumentHelp("Where to listen for leaves and clients.", valueName: "address")) var pool: String?
     @Option(
-        help: ArgumentHelp("Where a pool keeps its jobs (default: a temporary directory).", valueName: "directory"),
+        help: ArgumentHelp(
+            "Where a leaf pool keeps its jobs (default: a temporary directory).", valueName: "directory"),
         completion: .directory)
     var data: String?
     @Option(
@@ -116,7 +117,7 @@ package struct LeafCommand: StrictCommand {
     @Option(help: ArgumentHelp("The name of the root's pod.", valueName: "pod")) var root: String?
     @Option(parsing: .unconditional, help: ArgumentHelp("The command for one shard.", valueName: "command"))
     var leaf: String?
-    @Flag(help: "Work for all jobs of a pool.") var pool = false
+    @Flag(help: "Work for all jobs of a leaf pool.") var pool = false
     @Flag(help: "The command gets its shard as $1.") var args = false
     @Option(help: ExitCodeList.help, transform: ExitCodeList.init) var okExit: ExitCodeList?
     @Option(

@@ -141,7 +141,7 @@ struct KubernetesCampaignTests {
         let leads = test.loop.now
         #expect(test.run { campaign.current == nil })
         #expect(test.loop.now - leads < .milliseconds(5_400))
-        #expect(test.said.contains { $0.contains("in doubt") })
+        #expect(test.said.contains { $0.contains("unconfirmed") })
         campaign.stop {}
     }
 

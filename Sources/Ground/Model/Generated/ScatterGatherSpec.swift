@@ -74,7 +74,7 @@ public struct ScatterGatherSpec: Hashable, Sendable {
     public var here: String?
     /// Give each leaf a plain copy of the shipped files, however large, and let it run the setup itself.
     public var copyFiles: Bool
-    /// Run under bash -euo pipefail, start every shard from the same files, and make doubts errors.
+    /// Run under bash -euo pipefail, start every shard from the same files, and fail if input or results may be wrong.
     public var strict: Bool
     /// With `streamLeaf`: each line begins with an id, which its answer repeats; other output goes to the log.
     public var streamTagged: Bool

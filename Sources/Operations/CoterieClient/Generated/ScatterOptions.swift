@@ -36,7 +36,7 @@ public struct ScatterOptions: Hashable, Sendable {
     public var frames: Bool = false
     /// With streamLeaf: each line begins with an id, which its answer repeats; other output goes to the log.
     public var tagged: Bool = false
-    /// Run under bash -euo pipefail, start every shard from the same files, and make doubts errors.
+    /// Run under bash -euo pipefail, start every shard from the same files, and fail if input or results may be wrong.
     public var strict: Bool = false
     /// A command that prepares each leaf's directory, once.
     public var setup: String? = nil

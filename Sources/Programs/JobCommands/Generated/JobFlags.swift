@@ -56,7 +56,7 @@ struct GatherFlags: JobFlags {
     var frames: Bool = false
     @Flag(help: "With --stream-leaf: each line begins with an id, which its answer repeats; other output goes to the log.")
     var tagged: Bool = false
-    @Flag(help: "Run under bash -euo pipefail, start every shard from the same files, and make doubts errors.")
+    @Flag(help: "Run under bash -euo pipefail, start every shard from the same files, and fail if input or results may be wrong.")
     var strict: Bool = false
     @Option(parsing: .unconditional, help: ArgumentHelp("A command that prepares each leaf's directory, once.", valueName: "command"))
     var setup: String?

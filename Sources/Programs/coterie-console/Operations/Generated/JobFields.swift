@@ -27,7 +27,7 @@ extension JobOptions {
         Field(name: "streamLeaf", schema: .boolean, isRequired: false, text: "Start the leaf once, and pass it many shards: a line of output for each line of input."),
         Field(name: "frames", schema: .boolean, isRequired: false, text: "With streamLeaf: each shard and answer is a 4-byte big-endian length and that many bytes."),
         Field(name: "tagged", schema: .boolean, isRequired: false, text: "With streamLeaf: each line begins with an id, which its answer repeats; other output goes to the log."),
-        Field(name: "strict", schema: .boolean, isRequired: false, text: "Run under bash -euo pipefail, start every shard from the same files, and make doubts errors."),
+        Field(name: "strict", schema: .boolean, isRequired: false, text: "Run under bash -euo pipefail, start every shard from the same files, and fail if input or results may be wrong."),
         Field(name: "setup", schema: .string, isRequired: false, text: "A command that prepares each leaf's directory, once."),
         Field(name: "cacheSetup", schema: .boolean, isRequired: false, text: "Run the setup once for each node, and reuse its result in your later jobs with the same files."),
         Field(name: "shell", schema: .string, isRequired: false, text: "The shell for leaf, setup and merge, such as bash: a name in PATH, or a path (default /bin/sh)."),

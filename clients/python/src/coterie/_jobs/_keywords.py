@@ -169,7 +169,7 @@ class Submitter(abc.ABC):
         stream_leaf: Start the leaf once, and pass it many shards: a line of output for each line of input.
         frames: With stream_leaf: each shard and answer is a 4-byte big-endian length and that many bytes.
         tagged: With stream_leaf: each line begins with an id, which its answer repeats; other output goes to the log.
-        strict: Run under bash -euo pipefail, start every shard from the same files, and make doubts errors.
+        strict: Run under bash -euo pipefail, start every shard from the same files, and fail if input or results may be wrong.
         setup: A command that prepares each leaf's directory, once.
         cache_setup: Run the setup once for each node, and reuse its result in your later jobs with the same files.
         shell: The shell for leaf, setup and merge, such as bash: a name in PATH, or a path (default /bin/sh).
