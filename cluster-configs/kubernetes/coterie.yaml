@@ -4,9 +4,9 @@
 #   kubectl apply -k cluster-configs/kubernetes
 #   kubectl exec coterie-0 -- coterie status
 #
-# The image has nothing but the program coterie, so these nodes run no pods of their own: that is Kubernetes' part here.
+# The image has nothing but Coterie's programs, so these nodes run no pods of their own: that is Kubernetes' part here.
 
-# The address for clients: coterie:7630. Nodes that are not ready answer too, because they know why.
+# One address for all nodes: coterie:7630. Nodes that are not ready answer too, because they know why.
 apiVersion: v1
 kind: Service
 metadata:
@@ -18,7 +18,7 @@ spec:
   ports:
     - {name: coterie, port: 7630}
 ---
-# Gives each node a name, by which the others find it: coterie-0.coterie-nodes.
+# Gives each node a name, by which the others find it: coterie-0.coterie-nodes. Clients of coterie-nodes:7630 skip a dead node sooner.
 apiVersion: v1
 kind: Service
 metadata:

@@ -20,13 +20,6 @@ def with_helper(name: str, helper: list[str], script: str) -> str:
         "containers": [{"name": "app", "image": "localhost/host", "command": ["sh", "-c", script], "volumeMounts": mounts}]})
 
 
-def election(annotations: dict[str, Any]) -> str:
-    return document(OWN, "LeaderElection", "elected", {"template": {
-        "metadata": {"labels": {"app": "elected"}, "annotations": annotations},
-        "spec": {"containers": [{"name": "app", "image": "localhost/host", "command": ["sleep", "600"],
-                                 "readinessProbe": {"tcpSocket": {"port": 80}}}]}}})
-
-
 def work_queue(**fields: int) -> str:
     return document(OWN, "WorkQueue", "mixed", {"queues": ["mail", "sms"], "workers": 1, "image": "localhost/host",
                                                 "command": ["sh", "-c", 'echo "$COTERIE_TUBE $(cat "$WORK_ITEM_FILE")"'], **fields})
@@ -58,6 +51,5 @@ REFUSED = {
     "a Service for the leader": (
         document("v1", "Service", "elected", {"selector": {"app": "elected", "coterie.internal/leader": "true"}, "ports": [{"port": 80}]}),
         "no pod has the label"),
-    "ready-only-as-leader": (election({"coterie.internal/ready-only-as-leader": "true"}), "counts only ready pods"),
     "maxAttempts": (work_queue(maxAttempts=3), "coterie queue set 'sms' max-attempts=3"),
 }

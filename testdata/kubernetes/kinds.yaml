@@ -234,7 +234,7 @@ spec:
             - name: PATH
               value: /run/coterie/bin:/usr/local/bin:/usr/bin:/bin
             - name: COTERIE_ADDRESS
-              value: coterie:7630
+              value: coterie-nodes:7630,coterie:7630
             - name: COTERIE_KEY_FILE
               value: /run/coterie/access/key
             - name: COTERIE_POD
@@ -306,7 +306,7 @@ spec:
           name: worker
           env:
             - name: COTERIE_ADDRESS
-              value: coterie:7630
+              value: coterie-nodes:7630,coterie:7630
             - name: COTERIE_KEY_FILE
               value: /run/coterie/access/key
             - name: COTERIE_POD

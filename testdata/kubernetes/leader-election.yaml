@@ -47,7 +47,7 @@ spec:
           command: [coterie, elector, --election, reporter, --listen, "127.0.0.1:4040", --ttl, 5s]
           env:
             - name: COTERIE_ADDRESS
-              value: coterie:7630
+              value: coterie-nodes:7630,coterie:7630
             - name: COTERIE_KEY_FILE
               value: /run/coterie/access/key
             - name: COTERIE_POD

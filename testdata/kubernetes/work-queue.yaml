@@ -45,7 +45,7 @@ spec:
             - name: GREETING
               value: hello
             - name: COTERIE_ADDRESS
-              value: coterie:7630
+              value: coterie-nodes:7630,coterie:7630
             - name: COTERIE_KEY_FILE
               value: /run/coterie/access/key
             - name: COTERIE_POD

@@ -26,7 +26,7 @@ signal.signal(signal.SIGTERM, lambda *_: stopping.set())
 
 class Handler(BaseHTTPRequestHandler):
     def answer(self, status: int, **fields: Any) -> None:
-        document = {**fields, "pod": os.environ["COTERIE_POD"], "version": os.environ["VERSION"]}
+        document = {**fields, "pod": os.environ["HOSTNAME"], "version": os.environ["VERSION"]}
         body = (json.dumps(document) + "\n").encode()
         self.send_response(status)
         self.send_header("Content-Type", "application/json")
