@@ -217,7 +217,7 @@ let programs = inFolder(
             dependencies: [
                 "CPlatform", "Model", "Wire", "Security", "EventLoop", "Transport", "Queues", "Consensus",
                 "Journal", "Protocol", "NodeCore", "Client", "Manifests", "Images", "Pods", "API", "NodeFiles", "Node",
-                "CommandKit", "ClusterCommands", "PodCommands",
+                "CommandKit", "ClusterCommands", "PodCommands", "PatternKit",
                 .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]),
         .target(

@@ -75,7 +75,8 @@ extension NodeCore {
                 "kicks": JSONValue(queues.kicks), "reservations": JSONValue(reservations.reservations),
                 "waitSeconds": reservations.waits.document,
             ], "tubes": tubesDocument(queueTime), "patternPods": patternPods, "gathers": gatherCounts,
-            "shards": shardCounts, "featureLevel": JSONValue(state.level),
+            "shards": shardCounts, "wantedCores": JSONValue(leafCensus?.wantedSlots ?? 0),
+            "featureLevel": JSONValue(state.level),
         ])
     }
 

@@ -48,6 +48,7 @@ struct ChangeNotes: Sendable {
 extension NodeCore {
     mutating func memberEvent(_ event: MemberEvent) {
         reconciler.memberChanged(event, now: now)
+        if event.member.workerImage != nil { reconciler.noteImages(of: membership.members, now: now) }
         fitness.reports = nil
         compareHistory(with: event.member)
         refuseIfRemoved(event.member)

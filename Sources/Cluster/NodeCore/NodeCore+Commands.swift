@@ -32,6 +32,11 @@ extension NodeCore {
     }
 
     mutating func submit(_ command: ClientCommand, origin: CommandOrigin) {
+        if options.hasContainerWorkers,
+            let refusal = ContainerRefusals.refusal(of: command.command, jobs: state.scatter)
+        {
+            return answer(origin, .failure(refusal))
+        }
         var command: ClientCommand = command
         command.command = command.command.fitted(to: state.level)
         // A fingerprint is a hash of the request, which detects the reuse of an idempotency key for a different

@@ -43,7 +43,10 @@ extension ScatterNode {
         // cores.
         let hasOwnCores: Bool = member.flatMap { GossipMeta(decoding: $0.meta) }?.role == .worker
         let machine =
-            member.map { $0.address.isLoopback ? "" : hasOwnCores ? $0.address.description : $0.address.hostText } ?? ""
+            member.map {
+                $0.address.isLoopback && $0.workerImage == nil
+                    ? "" : hasOwnCores ? $0.address.description : $0.address.hostText
+            } ?? ""
         self.init(view, isPresent: member?.state.isPresent ?? false, machine: machine)
     }
 }
@@ -73,9 +76,13 @@ extension NodeCore {
         }
         let members: [Member] = membership.members
         let configured: [NodeID] = raft?.configuration.members ?? []
+        // The address of a container goes to any other as soon as it has ended.
+        let keepsAddresses: Bool = !options.hasContainerWorkers
         func isReplaced(_ peer: Member) -> Bool {
             !peer.state.isPresent
-                && members.contains { $0.state.isPresent && ($0.name == peer.name || $0.address == peer.address) }
+                && members.contains {
+                    $0.state.isPresent && ($0.name == peer.name || $0.address == peer.address && keepsAddresses)
+                }
         }
         return ContentView(
             stores: stores, nodes: nodes, jobs: state.scatter,

@@ -69,6 +69,8 @@ struct Reconciler: Sendable {
     var immovableLeaves: Set<UInt64> = []
     var nextEviction: MonotonicTime = .zero
     var nextMarks: MonotonicTime = .zero
+    /// See ``ScatterNode/imageSince``. Every node keeps this, so that a new leader knows it.
+    var imagesSince: [String: MonotonicTime] = [:]
     /// When this leader was last asked to confirm a read, by node. Only by such a read does a node extend the leases of its pods.
     private var lastReads: [NodeID: MonotonicTime] = [:]
     /// When the reconciler first ran under this leader. Earlier leaders cannot have confirmed any read since then.
@@ -94,13 +96,17 @@ struct Reconciler: Sendable {
         let id = event.member.id
         switch event.kind {
         case .dead, .leave, .reaped: downSince[id] = downSince[id] ?? now
-        case .join, .alive:
-            (downSince[id], refusedAt[id]) = (nil, nil)
-            ended.remove(id)
-            toldDown[id] = nil
+        case .join, .alive: forget(id)
         case .suspect, .update: break
         }
         nextRun = min(nextRun, now)
+    }
+
+    /// Forgets that the member was down.
+    mutating func forget(_ id: NodeID) {
+        (downSince[id], refusedAt[id]) = (nil, nil)
+        ended.remove(id)
+        toldDown[id] = nil
     }
 
     /// Records that the process of a member that is down has ended, as shown by its host refusing connections.
@@ -216,7 +222,7 @@ struct Reconciler: Sendable {
             let member = membership.member(id)
             let isGone = plan.absent.contains(id)
             if member == nil, downSince[id] == nil { downSince[id] = now }
-            let isOverdue = downSince[id].map { now - $0 >= options.deadVoterGrace } ?? false
+            let isOverdue = downSince[id].map { now - $0 >= grace(of: id, view) } ?? false
             if isGone && isOverdue {
                 if configuration.isLearner(id) { plan.goneLearners.insert(id) }
                 // A voter that left on purpose (a stopped agent) is expected back. Only `coterie leave` and `coterie
@@ -349,6 +355,7 @@ struct Reconciler: Sendable {
             view.nodes.map {
                 var node = ScatterNode($0, member: view.membership.member($0.id))
                 node.hasEnded = hasEnded($0.id, view)
+                node.imageSince = node.image.flatMap { imagesSince[$0] } ?? view.now
                 if view.scheduling.has(.unreached, $0.id) { node.isPresent = false }
                 return node
             }
@@ -417,7 +424,7 @@ extension Membership {
         _ scheduling: SchedulingMachine, _ verdict: NodeVerdict, _ options: NodeOptions, isStopping: Bool,
         hasLog: (NodeID) -> Bool = { _ in true }
     ) -> [NodeView] {
-        let members = members
+        let members = members.filter(\.runsPods)
         // If no node at all can start pods, ignore that fault and place pods anyway. They then fail with the host's own
         // error message, instead of staying pending.
         let hasSandbox = members.contains { $0.state == .alive && $0.ailment != .noSandbox }
@@ -495,6 +502,8 @@ extension NodeCore {
         remindRemovedMembers()
         raiseLevel()
         checkRoles()
+        checkWorkerKind()
+        forgetContainerWorkers()
         guard tendPodNetwork() else { return reconciler.runSoon(now: now + .milliseconds(10)) }
         for effect in housekeeping() {
             switch effect {

@@ -14,7 +14,8 @@ public struct UnenforcedResources: OptionSet, Hashable, Sendable {
 extension NodeCore {
     /// The resources whose limits no member enforces. Members that are down count too, because a job waits for them.
     public var unenforcedResources: UnenforcedResources {
-        membership.members.filter { $0.state != .left && $0.id != options.id }.reduce(health.unenforced) {
+        guard !options.hasContainerWorkers else { return [.cpu, .memory] }
+        return membership.members.filter { $0.state != .left && $0.id != options.id }.reduce(health.unenforced) {
             $0.intersection(GossipMeta(decoding: $1.meta)?.unenforced ?? [])
         }
     }

@@ -122,4 +122,6 @@ public enum FeatureLevel {
     public static let loginEnvironment: Int = 6
     /// A pod that is updated in place counts for its rollout only once its node has confirmed that update.
     public static let confirmedUpdates: Int = 6
+    /// A job is pinned to one image of the container workers.
+    public static let workerImages: Int = 6
 }

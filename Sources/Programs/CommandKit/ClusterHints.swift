@@ -56,7 +56,10 @@ package enum ClusterHints {
         guard let node = login.addresses.first.flatMap({ SocketAddress(text: $0) }), !node.isLoopback else {
             return plain
         }
-        let again: String = login.given.isEmpty ? ", and log in again with --address 127.0.0.1:\(node.port)" : ""
+        let again: String =
+            login.given.isEmpty
+            ? ", and log in again with --address 127.0.0.1:\(node.port)"
+            : "; on Kubernetes, keep kubernetes-jobs/connect running"
         return "\(plain); if only ssh reaches them, keep this running: \(tunnel(to: node))\(again)"
     }
 }

@@ -41,7 +41,11 @@ extension Agent {
 
     /// What a login with this role can read on this node's host; nil if its code runs under no person's account.
     func exposure(to role: Role) -> String? {
-        guard geteuid() != 0, role.claims.contains(where: { [.jobs, .pods, .admin].contains($0) }) else { return nil }
+        guard role.claims.contains(where: { [.jobs, .pods, .admin].contains($0) }) else { return nil }
+        if core.options.hasContainerWorkers {
+            return "the jobs of this login can read the cluster's key, and so control the cluster"
+        }
+        guard geteuid() != 0 else { return nil }
         let user: String = getpwuid(geteuid()).map { String(cString: $0.pointee.pw_name) } ?? "\(geteuid())"
         let runs: String = "the jobs of this login run as the user \(user) on the nodes, and can"
         guard options.sandbox != .none else {

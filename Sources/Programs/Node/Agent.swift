@@ -291,7 +291,7 @@ public final class Agent {
         }
         pods.agentHolders = queueServer.holders
         pods.onContainersEnded = { [weak self] holders, pod in self?.input(.containersEnded(holders, pod: pod)) }
-        pods.onLog = { [weak self] level, text in self?.log(level, text) }
+        if options.runsPods { pods.onLog = { [weak self] level, text in self?.log(level, text) } }
         wireReaders()
         pods.onFailed = { [weak self] in self?.keepLogs(ofFailed: $0, in: $1) }
         pods.onUnsentLogs = { [weak self] in self?.keepLogs(of: $0, in: $1) }
@@ -583,6 +583,7 @@ public final class Agent {
     }
 
     public var isStopping: Bool { stopping != nil }
+    public var hasLeader: Bool { core.raft?.leader != nil }
 
     /// Called when the node begins to stop, also if an operator requested that through the cluster. Set by the command
     /// line.

@@ -48,6 +48,7 @@ package struct AgentCommand: ParsableCommand {
     @Option(help: "How many founders there will be: 1, 3 or 5.") var expect: Int?
     @Flag(help: "Run pods and shards, but never vote or keep copies, so that the host may be off at any time.")
     var worker: Bool = false
+    @OptionGroup var containers: ContainerFlags
     @Option(help: "The cluster's name (default coterie).") var cluster: String?
     @Option(help: "The data directory.") var data: String?
     @Option(help: "HOST:PORT of the console and its API, or off (default off).") package var http: String?
@@ -86,7 +87,7 @@ package struct AgentCommand: ParsableCommand {
         String?
     @Option(help: "How each line of the log is written: text (default) or json.") var logFormat: String?
     @Option(help: "How long a voter is dead before a learner takes its place (default 5m).") var deadVoterGrace: String?
-    @Option(help: "How long Job pods and workers with reserved jobs stay with a node that is silent (default 60s).")
+    @Option(help: "How long Job pods and busy queue workers stay with a node that is silent (default 60s).")
     var silentNodeGrace: String?
     @Option(help: "With less free disk space the node gets no new pods (default 32MiB; 0 turns the check off).")
     var minFreeDisk: String?
@@ -107,7 +108,7 @@ package struct AgentCommand: ParsableCommand {
             "Start no node: stop the pods of the data directory within their grace periods, and its agent if one runs.")
     var stopPods = false
 
-    static let keys: [String: ValueKind] = SharingFlags.keys.merging(ownKeys) { $1 }
+    static let keys: [String: ValueKind] = SharingFlags.keys.merging(ownKeys) { $1 }.merging(ContainerFlags.keys) { $1 }
     private static let ownKeys: [String: ValueKind] = [
         "name": .string, "bind": .string, "advertise": .string, "join": .strings, "expect": .integer,
         "cluster": .string, "data": .string, "interface": .string, "http-name": .strings,
@@ -177,6 +178,7 @@ package struct AgentCommand: ParsableCommand {
         try readListeners(settings, &options)
         let tags = settings.texts("tag", flags: tag, variable: "COTERIE_TAG")
         options.tags = try parsePairs(tags.values, for: tags.origin)
+        try containers.read(settings, into: &options)
         guard options.tags.count <= Limits.tags,
             options.tags.allSatisfy({ $0.key.utf8.count + $0.value.utf8.count <= Limits.tagBytes })
         else {
@@ -237,7 +239,9 @@ package struct AgentCommand: ParsableCommand {
         let joins = settings.texts("join", flags: join, variable: "COTERIE_JOIN")
         for one in joins.values.map(NodeAddresses.withPort) {
             switch try lookUpAddress(one, for: joins.origin) {
-            case .success(let address): options.join.append(address)
+            case .success(let address):
+                options.join.append(address)
+                if SocketAddress(text: one) == nil { options.resolvedNames[one] = address }
             case .failure: options.joinNames.append(one)
             }
         }

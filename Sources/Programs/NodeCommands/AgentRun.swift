@@ -51,7 +51,9 @@ enum AgentRun {
                 watchers.append(try SignalWatcher(loop: loop, signal: number) { handler(agent) })
             }
             agent.start()
-            let names = options.joinNames.map { SeedName($0, loop: loop, agent: agent) }
+            let names = (options.joinNames + options.resolvedNames.keys).map {
+                SeedName($0, at: options.resolvedNames[$0], loop: loop, agent: agent)
+            }
             defer { for name in names { name.close() } }
             writeOut(readyDocument(agent.ready).text() + "\n")
             manager?.ready()
@@ -193,38 +195,4 @@ extension AgentOptions {
         if case .at(let address) = queue { options.queue = .at(moved(address)) }
         return options
     }
-}
-
-/// A host name given with `--join` that could not be resolved when the agent started. After a power failure the name
-/// server may start last, so the lookup is repeated.
-private final class SeedName {
-    private static let interval = TimeSpan.seconds(2)
-    private let name: String
-    private let loop: EventLoop
-    private let agent: Agent
-    private let timer: LoopTimer
-
-    init(_ name: String, loop: EventLoop, agent: Agent) {
-        self.name = name
-        self.loop = loop
-        self.agent = agent
-        timer = LoopTimer(loop: loop)
-        agent.log(.warning, "the name of \(name) cannot be resolved yet; it is tried again")
-        wait()
-    }
-
-    private func wait() { timer.start(after: SeedName.interval) { [weak self] in self?.lookUp() } }
-
-    private func lookUp() {
-        let name = name
-        loop.blocking {
-            try? lookUpAddress(name, for: "--join").get()
-        } then: { [weak self] address in
-            guard let self else { return }
-            guard let address else { return self.wait() }
-            self.agent.join(address, named: name)
-        }
-    }
-
-    func close() { timer.close() }
 }

@@ -39,6 +39,8 @@ public struct AgentOptions: Sendable {
     public var join: [SocketAddress] = []
     /// Seed addresses, as HOST:PORT, whose host names could not be resolved yet: see ``Agent/join(_:named:)``.
     public var joinNames: [String] = []
+    /// The names behind the addresses in `join`.
+    public var resolvedNames: [String: SocketAddress] = [:]
     /// How many nodes bootstrap the cluster together; 0 to only join an existing one. Nil means 1 without `join`, and 0
     /// with it.
     public var expect: Int?
@@ -72,6 +74,9 @@ public struct AgentOptions: Sendable {
     /// Detects the GPUs again. Nil if pods get no GPUs.
     public var findGPUs: (@Sendable () -> GPUInventory)?
     public var isWorker: Bool = false
+    /// See ``PodRuntimeOptions/workerImage``.
+    public var imageVariables: [String: String] = [:]
+    public var runsPods: Bool { tags[ContainerWorkers.memberTag] == nil }
     public var keyFile: String?
     public var version: String = "0"
     /// Paths of the other programs: `coterie` itself, `coterie-console`, `coterie-init`, `coterie-unpack`.
@@ -154,6 +159,7 @@ extension PodRuntimeOptions {
         outlivesAgent = options.podsOnExit == .keep
         hasGroupsApart = outlivesAgent
         numbersFile = directory.podNumbersPath
+        workerImage = options.tags[ContainerWorkers.imageTag].map { ($0, options.imageVariables) }
         processLimit = options.podProcesses ?? processLimit
         (sharedDirectories, gpus) = (options.sharedDirectories, options.gpus)
     }

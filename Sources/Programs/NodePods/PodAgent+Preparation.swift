@@ -37,6 +37,11 @@ extension PodAgent {
         guard refusal == nil, let runtime else {
             return .refused(reason: "SandboxRefused", message: refusal?.description ?? "this node runs no pods")
         }
+        // A container can restart in another image, if its tag was pushed again.
+        if let image = pod.nodeSelector[ContainerWorkers.imageTag], image != options.workerImage?.identity {
+            return .refused(
+                reason: "StartRefused", message: "node \(options.nodeName) no longer has the image \(image)")
+        }
         if volumes.isAttaching(for: pod) {
             return .waiting(
                 reason: "AttachingVolume",

@@ -160,5 +160,9 @@ package struct SupplyCommand: StrictCommand {
     package func run() throws {
         let program = try readFile(AgentOptions.Programs.found.staticCoterie ?? "/proc/self/exe", limit: 1 << 30)
         try writeFileDurably(directory + "/coterie", program, mode: 0o755)
+        // A worker node starts its pods with this program. Users' own images of Coterie may lack it.
+        let starter: String = AgentOptions.Programs.found.initProcess
+        guard access(starter, X_OK) == 0 else { return }
+        try writeFileDurably(directory + "/coterie-init", try readFile(starter, limit: 1 << 30), mode: 0o755)
     }
 }

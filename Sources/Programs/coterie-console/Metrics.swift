@@ -218,6 +218,9 @@ struct Metrics {
         add(
             "coterie_gather_shards", .gauge, "Shards of all scatter-gather jobs that the cluster remembers.",
             by: "state", node["shards"])
+        add(
+            "coterie_gather_wanted_cores", .gauge, "Cores that the running and waiting shards could keep busy.",
+            node["wantedCores"])
     }
 
     // MARK: - Usage

@@ -10,6 +10,7 @@ extension LeafCensus {
     /// - Parameter now: the current time on the replicated log's clock.
     public func waits(of id: String, now: UInt64) -> [String] {
         guard let job = positions[id].map({ jobs[$0] }) else { return [] }
+        guard !job.record.awaitsImage else { return ImageChoice.waits(of: job.record, among: nodes) }
         guard !job.pods.isEmpty else { return podLimit(.root, on: usable, for: job, "its root") }
         var reasons: [String] = podMessages(of: job)
         if !job.sharesSlots {

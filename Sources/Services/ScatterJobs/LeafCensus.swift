@@ -131,6 +131,15 @@ public struct LeafCensus {
         return job.spec.streamFrames && !job.inputEnded ? job.spec.parallel : min(demand, job.spec.parallel)
     }
 
+    /// The slots that the jobs could keep busy, whether or not the cluster has them. A job without a backlog wants one shard's,
+    /// because it needs a node for its root.
+    public var wantedSlots: Int {
+        jobs.map(\.record).reduce(0) { sum, job in
+            let width: Int = job.spec.sharesSlots ? ScatterGatherSpec.parallelLimit : job.spec.parallel
+            return sum + max(1, min(job.backlog, width)) * job.spec.slotsPerShard
+        }
+    }
+
     /// The slots that a shard of the job takes on the node.
     func weight(of job: Job, at node: Int) -> Int { min(job.record.spec.slotsPerShard, slots[node]) }
 

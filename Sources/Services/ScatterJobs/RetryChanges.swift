@@ -33,7 +33,7 @@ extension RetryChanges {
     }
 
     /// The job's pods after these changes; nil if one would become too large to be stored.
-    func pods(of job: ScatterJob) -> (root: PodSpec?, leaf: PodSpec?)? {
+    public func pods(of job: ScatterJob) -> (root: PodSpec?, leaf: PodSpec?)? {
         guard var root = job.rootPod, var leaf = job.leafPod else { return (job.rootPod, job.leafPod) }
         apply(to: &leaf, sharesSlots: job.spec.sharesSlots)
         guard let nodeSelector else { return (root, leaf) }
@@ -43,10 +43,7 @@ extension RetryChanges {
         }
         // The root of a job with a shared directory needs that directory too, so it uses the same nodes as the leaves.
         if root.sharesDirectory { root.nodeSelector = nodeSelector }
-        let fits: Bool = [root, leaf].allSatisfy {
-            $0.nodeSelector.count <= PodLimits.labels && $0.encoded.count <= PodLimits.specBytes
-        }
-        return fits ? (root, leaf) : nil
+        return root.fitsCodec && leaf.fitsCodec ? (root, leaf) : nil
     }
 
     /// Gives the leaf's container the limits that a new job would get.
@@ -68,4 +65,9 @@ extension RetryChanges {
         resources.gpus = gpus ?? resources.gpus
         leaf.containers[0].resources = resources
     }
+}
+
+extension PodSpec {
+    /// Whether the pod can still be stored after its node selector has grown.
+    var fitsCodec: Bool { nodeSelector.count <= PodLimits.labels && encoded.count <= PodLimits.specBytes }
 }

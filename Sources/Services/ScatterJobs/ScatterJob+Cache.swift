@@ -33,9 +33,10 @@ struct CacheRecipe: Equatable {
 
     /// Starts from the whole specification and clears the fields that cannot change a result, so that a newly added
     /// option is part of the recipe by default.
-    init?(of job: ScatterJob) {
+    init?(of job: ScatterJob, inAnyImage: Bool = false) {
         guard job.spec.cache, let leaf = job.leafPod else { return nil }
         (spec, pod) = (job.spec, leaf)
+        if inAnyImage { pod.workerImage = nil }
         let plain = ScatterGatherSpec.absent
         spec.merge = nil
         spec.mergeFiles = false
@@ -91,6 +92,7 @@ struct CacheRecipe: Equatable {
             ("--stream-leaf", differs { [$0.streamLeaf, $0.streamFrames, $0.streamTagged] }),
             ("the sharder", differs(\.sharder) || differs { [$0.shardsAreFiles, $0.shardsAreRows] }),
             ("up --login-env or the hosts' PATH", pod.loginMark != other.pod.loginMark),
+            ("the workers' image", pod.workerImage != other.pod.workerImage),
             ("the image", pod.allContainers.map(\.image) != other.pod.allContainers.map(\.image)),
         ]
         let named: [String] = variables.map { "the variable \($0)" } + options.filter(\.differs).map(\.name)

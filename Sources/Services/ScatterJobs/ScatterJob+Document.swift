@@ -24,8 +24,9 @@ extension PodSpec {
     /// so not the values of Secrets and ConfigMaps. Nil if the leaf pod was not made from a template, which shows in
     /// its having no environment variables.
     public var templateChecksum: String? {
-        // The cluster adds this variable, so a client's copy of the pod lacks it.
+        // The cluster adds the image and this variable, so a client's copy of the pod lacks them.
         var pod: PodSpec = self
+        pod.workerImage = nil
         for i in containers.indices { pod.containers[i].environment.removeAll { $0.name == PodSpec.loginVariable } }
         for i in initContainers.indices {
             pod.initContainers[i].environment.removeAll { $0.name == PodSpec.loginVariable }
@@ -66,6 +67,7 @@ extension ScatterJob {
             "storedBytes": JSONValue(storedBytes),
         ])
         members.text("submittedAt", submittedAt)
+        members.text("workerImage", unlessEmpty: image.identity)
         members.text("account", unlessEmpty: sharedDirectory?.account ?? "")
         members.text("templateChecksum", leafPod?.templateChecksum)
         members += status.explanations + jobs.chainMembers(of: self)

@@ -27,6 +27,7 @@ extension ScatterJob {
             return .created([UInt64(epoch)])
         case .commit(let commit): return take(commit)
         case .resume: return resume(now: now)
+        case .pin(let image): return pin(to: image, now: now)
         case .finish(let epoch, let end):
             guard epoch == self.epoch else { return isFenced }
             let isWhole = inputEnded && done.covers(0..<shardCount)

@@ -84,6 +84,7 @@ public struct ScatterJob: TaggedRecord, Sendable {
     /// repeated column names in the results.
     public internal(set) var inheritedHeader: [Blob] = []
     public var retention: JobRetention = .absent
+    public var image: JobImage = .absent
 
     // The shard sets and the output size, which are derived from `results`.
     public private(set) var done = ShardSet()
@@ -137,6 +138,7 @@ public struct ScatterJob: TaggedRecord, Sendable {
         field(140, &createdAtLevel)
         field(141, &inheritedHeader)
         field(142, &retention)
+        field(143, &image)
     }
 
     public var state: GatherState { end.state }
@@ -249,6 +251,7 @@ public struct ScatterJobUpdate: TaggedRecord, Sendable {
         job.superseded = ShardSet()
         job.borrowed = []
         job.retention = .absent
+        job.image = .absent
         if !withRows { job.rows = [] }
         job.input = Array(whole.input.dropFirst(segments).prefix(ScatterJobUpdate.pageItems))
         var blobs = 0

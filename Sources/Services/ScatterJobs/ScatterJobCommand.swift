@@ -35,6 +35,8 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         case handOver([Blob], from: NodeID)
         /// From a node that needs room: releases the job's removable data on all nodes.
         case release(withResults: Bool)
+        /// From the leader: the image of the container workers in which the job runs.
+        case pin(String)
     }
 
     public struct Feed: TaggedRecord, Sendable {
@@ -199,6 +201,8 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         switch action {
         case .handOver, .release: FeatureLevel.clusterRoom
         case .resume: FeatureLevel.resumedJobs
+        case .pin: FeatureLevel.workerImages
+        case .create(let job) where job.image != .absent: FeatureLevel.workerImages
         case .create(let job) where job.retention != .absent: FeatureLevel.clusterRoom
         case .create(let job) where job.pipelineFields != .absent: FeatureLevel.wholePipelines
         case .feed(let feed) where !feed.inheritedHeader.isEmpty: FeatureLevel.wholePipelines
@@ -236,7 +240,7 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
             [.pods] + [job.rootPod, job.leafPod].flatMap { $0?.claims ?? [] }
         case .create, .feed, .claim, .commit, .finish, .resume, .deliver: [.gather(id, reports: true)]
         case .retry: [.pods]
-        case .rootFailed, .nodeEnded, .reclaim, .relocate, .handOver, .release: [.admin]
+        case .rootFailed, .nodeEnded, .reclaim, .relocate, .handOver, .release, .pin: [.admin]
         }
     }
 }
@@ -264,6 +268,7 @@ extension ScatterJobCommand.Action: TaggedValue {
         case .handOver(let blobs, let node): put(21, blobs, node)
         case .release(let withResults): put(22, withResults)
         case .resume: put(23)
+        case .pin(let image): put(24, image)
         }
     }
 
@@ -287,6 +292,7 @@ extension ScatterJobCommand.Action: TaggedValue {
         case 21: self = .handOver(try .init(reading: &reader), from: try .init(reading: &reader))
         case 22: self = .release(withResults: try .init(reading: &reader))
         case 23: self = .resume
+        case 24: self = .pin(try .init(reading: &reader))
         default: throw .invalid(at: at, what: "command for a scatter job")
         }
     }

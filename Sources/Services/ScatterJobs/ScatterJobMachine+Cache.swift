@@ -37,9 +37,12 @@ extension ScatterJobMachine {
     /// - Parameter context: the hash of the shipped files and the header; nil if it is not known. A job that has no
     ///   keys yet matches any context.
     public func cachePeers(of job: ScatterJob, context: ContentDigest?) -> [ScatterJob] {
-        guard let recipe = CacheRecipe(of: job) else { return [] }
+        // A job without an image reuses nothing yet, but with `refresh` it may come to replace the results of any image.
+        let inAnyImage: Bool = job.spec.refresh && job.awaitsImage
+        guard let recipe = CacheRecipe(of: job, inAnyImage: inAnyImage) else { return [] }
         return relatives(of: job).filter { other in
-            (context == nil || other.cacheKeys.last?.context ?? context == context) && CacheRecipe(of: other) == recipe
+            (context == nil || other.cacheKeys.last?.context ?? context == context)
+                && CacheRecipe(of: other, inAnyImage: inAnyImage) == recipe
         }
     }
 

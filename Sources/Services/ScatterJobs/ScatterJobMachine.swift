@@ -91,6 +91,7 @@ public struct ScatterJobMachine: Sendable {
         // once.
         case .feed(let feed): reviewChain(from: command.id, now: now, awaitsSubmission: feed != .absent)
         case .resume: reviewChain(from: command.id, now: now)
+        case .pin where running.contains(command.id): changed[command.id] = true
         case .retry:
             noteReplacedSources(of: command.id)
             reviewChain(from: command.id, now: now)
@@ -206,6 +207,7 @@ public struct ScatterJobMachine: Sendable {
         job.rootPod = definition.rootPod
         job.leafPod = definition.leafPod
         job.skipped = definition.skipped
+        job.image.isNeeded = definition.image.isNeeded
         job.provenance = definition.provenance
         if level >= FeatureLevel.wholePipelines { job.createdAtLevel = min(level, FeatureLevel.highest) }
         job.retention.hasExplicitKeep = definition.retention.hasExplicitKeep

@@ -12,6 +12,8 @@ public struct ScatterNode: Sendable {
     public var hasEnded = false
     /// Identifies the machine. Nodes with the same value share that machine's cores.
     public var machine: String
+    /// Since when container workers have had this node's image without a break.
+    public var imageSince: MonotonicTime = .zero
 
     public init(_ view: NodeView, isPresent: Bool, machine: String) {
         self.view = view
@@ -106,7 +108,11 @@ public struct ScatterPods: Sendable {
         for (id, pods) in owned.sorted(by: { $0.key < $1.key }) {
             let isRunning = jobs.running.contains(id) && jobs[id]?.awaitsSources == false
             var planned: [Step] = isRunning ? [] : ScatterPods.delete(pods)
-            if let position = allotment.census.positions[id], allotment.shares[position].isAdmitted {
+            let awaitsImage: Bool = jobs[id]?.awaitsImage ?? false
+            if isRunning, let job = jobs[id], let action = ImageChoice.action(for: job, among: allotment.census.nodes) {
+                planned = [.job(ScatterJobCommand(id, key: job.key, action))]
+            } else if !awaitsImage, let position = allotment.census.positions[id], allotment.shares[position].isAdmitted
+            {
                 let job: LeafCensus.Job = allotment.census.jobs[position]
                 var start: LeafGrowth = earlierGrowth[job.record.key] ?? LeafGrowth(job.record, now: now)
                 start.review(job, now: now)
@@ -120,7 +126,8 @@ public struct ScatterPods: Sendable {
                     awaitsNode: !allotment.census.awaitedNodes(for: job).isEmpty, awaitsDirectory: absent.isAwaited)
                 if job.sharesSlots, new == [nil] { holdBackPlaceholder(in: planned, of: id) }
             }
-            let state: [UInt64] = [isRunning ? 1 : 0] + pods.flatMap { [$0.uid, $0.deleting ? 0 : $0.generation] }
+            let state: [UInt64] =
+                [isRunning && !awaitsImage ? 1 : 0] + pods.flatMap { [$0.uid, $0.deleting ? 0 : $0.generation] }
             guard proposed[id]?.pods != state else { continue }
             if !planned.isEmpty { proposed[id] = (state, now) }
             steps += planned
@@ -184,9 +191,10 @@ public struct ScatterPods: Sendable {
         // After a retry with other resource limits or another node selector, leaves with the old settings may still
         // exist.
         let outdated: [PodRecord] = pods.filter {
-            $0.name != root.name
-                && ($0.spec.containers.first?.resources != leaf.containers.first?.resources
-                    || $0.spec.nodeSelector != leaf.nodeSelector)
+            job.image.isNeeded && $0.spec.workerImage != leaf.workerImage
+                || $0.name != root.name
+                    && ($0.spec.containers.first?.resources != leaf.containers.first?.resources
+                        || $0.spec.nodeSelector != leaf.nodeSelector)
         }
         let better: [NodeID] = job.nodesNearLeaves(nodes).map(\.id)
         let misplaced: [PodRecord] = pods.filter {

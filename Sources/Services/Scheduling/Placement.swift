@@ -261,7 +261,7 @@ private struct PlacementRound {
     }
 
     private func reasons(_ spec: PodSpec, _ head: WaitReason, _ blockers: [Blocker: [String]]) -> [WaitReason] {
-        guard !nodes.isEmpty else { return [WaitReason("the cluster has no nodes")] }
+        guard !nodes.isEmpty else { return [WaitReason(ContainerWorkers.noneRunning)] }
         var reasons = [head]
         for (blocker, names) in blockers.sorted(by: { $0.key < $1.key }) {
             func add(_ text: String) { reasons.append(WaitReason(text, cause: blocker.cause)) }

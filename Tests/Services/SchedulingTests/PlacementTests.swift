@@ -142,7 +142,7 @@ import Testing
             place([pending("a") { $0.nodeName = "x" }], [node(1)]).reasons["a"] == [
                 "0 of 1 nodes can take it", "no node is named x",
             ])
-        #expect(place([pending("a")], []).reasons["a"] == ["the cluster has no nodes"])
+        #expect(place([pending("a")], []).reasons["a"] == [ContainerWorkers.noneRunning])
     }
 
     private func asking(_ name: String, cpu: UInt64? = nil, memory: UInt64? = nil, on node: UInt64? = nil) -> PodRecord

@@ -56,7 +56,7 @@ enum JobsPermission {
             switch command.action {
             case .create(let job): return verdict(onPods: [job.rootPod, job.leafPod].compactMap { $0 }, of: command.id)
             case .feed, .claim, .commit, .finish, .retry, .resume, .deliver: id = command.id
-            case .rootFailed, .nodeEnded, .reclaim, .relocate, .handOver, .release: return nil
+            case .rootFailed, .nodeEnded, .reclaim, .relocate, .handOver, .release, .pin: return nil
             }
         case .command(.scheduling(.cancelGather(let named))), .command(.scheduling(.forgetGather(let named))):
             id = named

@@ -62,7 +62,9 @@ enum SharedJobAccess {
         guard job.spec.here != nil || !marks.isEmpty else { return nil }
         let account: String?
         switch authority {
-        case .credential(let id): account = facts.account(of: id)
+        // On container workers every job runs as the agent's user without a sandbox, so `here` grants nothing more.
+        case .credential(let id):
+            account = facts.account(of: id) ?? (job.image.isNeeded ? SharedDirectory.agentAccount : nil)
         case .operator: account = SharedDirectory.agentAccount
         case .pod, .queuePort, .console, .pool: account = nil
         }

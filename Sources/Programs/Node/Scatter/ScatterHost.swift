@@ -162,6 +162,7 @@ extension Agent {
         else { return request }
         (job.key, job.owner) = (.random(in: 1 ... .max), core.jobOwner(authority))
         job.bind(to: account(of: authority))
+        job.image.isNeeded = core.options.hasContainerWorkers
         scatter.action = .create(job)
         command.command = .scatter(scatter)
         return .command(command)

@@ -82,6 +82,8 @@ class Dispatcher:
         self._code: Code | None = None
         self._selection: Selection | None = None
         self._warned: set[str] = set()
+        #: The images of container workers in which the jobs have run.
+        self._images: set[str] = set()
         self.loop = 0
         #: A forked child must leave the jobs alone, because they are its parent's.
         self.process = os.getpid()
@@ -229,10 +231,19 @@ class Dispatcher:
     def _on_status(self, lane: Lane, job: Job, status: dict[str, Any]) -> None:
         if lane in self._outdated:
             return
+        self._note_image(status.get("workerImage"))
         self._left_out.learn(job._transport, job._path, status)
         if not self._ship_interpreter(status) and not lane.is_single:
             self.workers = max(1, status["parallel"] - sum(node in self._left_out.reasons for node in leaf_nodes(status)))
             self._dispatch()
+
+    def _note_image(self, image: str | None) -> None:
+        """The cluster keeps each job in one image, but an executor may have several jobs."""
+        with self.lock:
+            if image and image not in self._images:
+                if self._images:
+                    log.warning("coterie: the workers' image has changed, so this executor's further calls run in %s", image)
+                self._images.add(image)
 
     def _ship_interpreter(self, status: dict[str, Any]) -> bool:
         """Restarts the jobs with the client's Python if all of their nodes lack it. Returns whether it has."""

@@ -1,6 +1,5 @@
 // The API server of Kubernetes, as a pod finds it: its address in the environment, and in a directory the token of the
 // pod's account and the certificate of the authority that signed the server's certificate.
-import PatternKit
 import Client
 import EventLoop
 import Model
@@ -22,14 +21,17 @@ public struct KubernetesAccess: Sendable {
     }
 
     /// The access that Kubernetes gives to a container.
-    public static func inPod(directory: String = usualDirectory) throws(CoterieError) -> KubernetesAccess {
+    public static func inPod(
+        directory: String = usualDirectory,
+        remedy: String = "elsewhere, electors use the Coterie cluster: leave out --lease kubernetes"
+    ) throws(CoterieError) -> KubernetesAccess {
         let port = environmentVariable("KUBERNETES_SERVICE_PORT") ?? "443"
         guard let host = environmentVariable("KUBERNETES_SERVICE_HOST"),
             let server = Endpoint(text: host.contains(":") ? "[\(host)]:\(port)" : "\(host):\(port)")
         else {
             throw CoterieError(
                 .badInput, "KUBERNETES_SERVICE_HOST is not set, so this is no container of Kubernetes",
-                hint: "elsewhere, electors use the Coterie cluster: leave out --lease kubernetes")
+                hint: remedy)
         }
         let namespace = String(decoding: try readFile(directory + "/namespace", limit: 256), as: UTF8.self)
         return KubernetesAccess(
@@ -38,17 +40,17 @@ public struct KubernetesAccess: Sendable {
 }
 
 /// Sends requests to the API server, one after another on one connection. Confined to its event loop.
-final class KubernetesAPI {
-    struct Answer {
-        var status: Int
-        var body: JSONValue
+package final class KubernetesAPI {
+    package struct Answer: Sendable {
+        package var status: Int
+        package var body: JSONValue
     }
 
     private let loop: EventLoop
     private let access: KubernetesAccess
     private let client: HTTPClient
 
-    init(loop: EventLoop, access: KubernetesAccess) {
+    package init(loop: EventLoop, access: KubernetesAccess) {
         self.loop = loop
         self.access = access
         let tls = ClientTLS(ClientTLSOptions(authorities: access.directory + "/ca.crt"))
@@ -56,7 +58,7 @@ final class KubernetesAPI {
     }
 
     /// Sends a request. No other request may be in progress. Calls back once, and never after ``close()``.
-    func send(
+    package func send(
         _ method: String, _ path: String, type: String = "application/json", body: JSONValue? = nil, timeout: TimeSpan,
         then: @escaping (Result<Answer, CoterieError>) -> Void
     ) {
@@ -79,5 +81,5 @@ final class KubernetesAPI {
         }
     }
 
-    func close() { client.close() }
+    package func close() { client.close() }
 }

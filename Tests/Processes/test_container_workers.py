@@ -1,0 +1,113 @@
+"""Container workers as plain processes without root. scripts/check kubernetes runs them on Kubernetes."""
+
+import pwd
+import re
+import signal
+import urllib.request
+
+import pytest
+import stand_ins
+from cluster import TIMEOUT, Node, until, workspace
+
+OLD, NEW = ("sha256:" + digit * 64 for digit in "21")
+CACHED = ("scatter", "--cache", "--index", "2", "--leaf", "echo $EDITION")
+
+
+@pytest.fixture
+def cluster(new_cluster, programs):
+    with workspace() as directory:
+        made = new_cluster(1, "--sandbox=none", "--silent-node-grace=2s", programs=stand_ins.copy_programs(programs, directory),
+                           user=pwd.getpwnam("nobody"), http=True)
+        made.nodes[0].flags.append("--container-workers")
+        with made:
+            yield made
+
+
+def workers(cluster):
+    return [member["name"] for member in cluster["n0"].client.json("members")["members"] if member["worker"]]
+
+
+def add_worker(cluster, image, edition=""):
+    node = Node(cluster, len(cluster.nodes))
+    node.flags += ["--join", cluster["n0"].address, "--worker", f"--worker-image={image}", "--cores=2", "--shared-dir=/"]
+    node.environment = {"EDITION": edition}
+    cluster.nodes.append(node)
+    cluster.start([node.name])
+    until("the worker has the log", lambda: node.client.json("status")["appliedIndex"] and node.name in workers(cluster))
+    return node.name
+
+
+def wanted_cores(cluster):
+    with urllib.request.urlopen(f"http://127.0.0.1:{cluster['n0'].http_port}/metrics", timeout=TIMEOUT) as answer:
+        return int(re.findall(r"^coterie_gather_wanted_cores (\d+)", answer.read().decode(), re.M)[0])
+
+
+def test_a_job_waits_for_workers_and_refusals_do_not(cluster):
+    client = cluster["n0"].client
+    for flags, remedy in (("--image debian:12", "--image"), ("--strict --memory 200Mi", "--memory"), ("--strict --cpus 1", "--cpus"),
+                          ("--gpus 1", "--gpus")):
+        done = client.attempt("scatter", *flags.split(), "--index", "1", "--leaf", "true")
+        assert done.returncode == 2 and f"leave out {remedy}" in done.stderr
+    pod = "{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {containers: [{name: a, image: nginx}]}}"
+    assert "expand --for kubernetes" in client.attempt("apply", "-f", "-", stdin=pod).stderr
+    with client.running("job", "scatter", "--memory=200Mi", "--index=3", "--leaf", "echo $COTERIE_NODE") as job:
+        until("the job says why it waits", lambda: "no worker node is running" in (cluster.directory / "job.log").read_text())
+        until("the metric shows the waiting work", lambda: wanted_cores(cluster) == 3)
+        add_worker(cluster, "tools:1")
+        assert job.wait(TIMEOUT) == 0
+    assert (cluster.directory / "job.out").read_text() == "n1\n" * 3
+    assert "the digest of the workers' image tools:1 is unknown" in client.attempt(*CACHED).stderr
+    client.run("credential", "create", "--role=runner", "--file=runner.key")
+    assert client.run("scatter", "--key=runner.key", "--address", cluster["n0"].address, "--here", "--index=1", "--leaf=pwd") == f"{cluster.directory}\n"
+    assert client.json("status")["unhealthy"] == []
+
+
+def test_a_rollout_mixes_no_images(cluster):
+    client = cluster["n0"].client
+    old = add_worker(cluster, f"tools@{OLD}", "old")
+    assert client.run(*CACHED) == "old\nold\n"
+    assert client.attempt(*CACHED).stderr == "coterie: scatter: reused 2 of 2 shards from the cache\n"
+    job = client.run("scatter", "--detach", "--index=4", "--leaf", '[ $COTERIE_SHARD = 0 -o $EDITION = new ] || sleep 600; echo $EDITION').strip()
+    until("a shard is done", lambda: client.json("gather", "show", job)["shards"]["successful"])
+    add_worker(cluster, NEW, "new")
+    done = client.attempt(*CACHED)
+    assert done.stdout == "new\nnew\n" and "the workers' image" in done.stderr
+    shown = client.json("gather", "show", job)
+    assert shown["shards"]["successful"] == 1 and shown["workerImage"] == OLD
+    cluster.kill([old], signal.SIGTERM)
+    done = client.attempt("gather", "attach", job)
+    assert done.returncode == 1 and f"image has changed from {OLD} to {NEW}" in done.stderr
+    done = client.attempt("gather", "retry", job)
+    assert done.stdout == "old\nnew\nnew\nnew\n" and "1 of 4 shards keep the results that they made in an earlier image" in done.stderr
+    until("the old worker is forgotten", lambda: workers(cluster) == client.json("status")["workers"] == ["n2"])
+
+
+@pytest.mark.long
+def test_a_forgotten_worker_returns(cluster):
+    frozen, killed = add_worker(cluster, OLD), add_worker(cluster, OLD)
+    cluster.kill([killed])
+    cluster.send(frozen, signal.SIGSTOP)
+    until("both are forgotten", lambda: not workers(cluster))
+    cluster.send(frozen, signal.SIGCONT)
+    assert cluster["n0"].client.run("scatter", "--index=1", "--leaf", "echo $COTERIE_NODE") == f"{frozen}\n"
+    cluster.start([killed])
+    until("both are back", lambda: sorted(cluster["n0"].client.json("status")["workers"]) == [frozen, killed])
+
+
+@pytest.mark.long
+def test_a_job_outlasts_any_number_of_stopped_workers(cluster):
+    client, began = cluster["n0"].client, cluster.directory / "began"
+    job = client.run("scatter", "--detach", "--retries=0", "--index=1", "--leaf", f"touch {began}; sleep $EDITION; echo done").strip()
+    for _ in range(8):
+        name = add_worker(cluster, OLD, "600")
+        until("the shard runs", began.exists)
+        cluster.kill([name], signal.SIGTERM)
+        began.unlink()
+    add_worker(cluster, OLD, "0")
+    assert client.run("gather", "attach", job) == "done\n"
+
+
+@pytest.mark.long
+def test_a_worker_without_an_image_is_turned_away(cluster):
+    assert cluster.add("--worker").process.wait(TIMEOUT) != 0
+    assert "has only container workers" in (cluster.directory / "n1.log").read_text()
