@@ -1,4 +1,4 @@
-// Linked into coterie-static only. A static glibc still loads the modules that /etc/nsswitch.conf names, and those of an
+// Linked into static programs only. A static glibc still loads the modules that /etc/nsswitch.conf names, and those of an
 // image belong to another C library. Use only the built-in sources: the files in /etc, and DNS.
 #include <nss.h>
 

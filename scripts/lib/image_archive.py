@@ -73,7 +73,8 @@ def write(path, name, files, config, time=0):
 
 def write_coterie(path, name, program, console=None, notices=None, time=0):
     """The image of Coterie, whose programs need no library."""
-    files = [(program, "usr/bin/coterie", 0o755), (console, "usr/bin/coterie-console", 0o755), (notices, "usr/share/doc/coterie/NOTICES", 0o644)]
+    files = [(program, "usr/bin/coterie", 0o755), (console, "usr/bin/coterie-console", 0o755), (notices, "usr/share/doc/coterie/NOTICES", 0o644),
+             (os.path.join(os.path.dirname(program), "coterie-init-static"), "usr/bin/coterie-init", 0o755)]
     write(path, name, [file for file in files if file[0]],
           {"Entrypoint": ["coterie"], "Env": ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"]}, time)
 
