@@ -24,7 +24,9 @@ extension Integration {
             arguments: ["1.29", "1.34"])
         func everyObjectFitsTheSchemasOfKubernetes(version: String) async throws {
             try await withBench { bench in
-                let files = Self.manifests(in: "testdata/kubernetes") + Self.manifests(in: "cluster-configs/kubernetes")
+                let files =
+                    Self.manifests(in: "testdata/kubernetes") + Self.manifests(in: "cluster-configs/kubernetes")
+                    + ["workers", "client"].map { "\(Self.root)/cluster-configs/kubernetes-jobs/\($0).yaml" }
                 #expect(files.count >= 10)
                 let key = try await bench.run(["keygen", "--for", "kubernetes"])
                 let secret = try bench.file("secret.yaml", key.stdout)

@@ -69,6 +69,7 @@ def check_portable(program: Path) -> None:
 def examples(folder: str) -> dict[str, bytes]:
     """The manifests that the start pages and guides use, laid out as in the Debian package."""
     sources = {path.name: path for path in sorted(ROOT.glob("cluster-configs/*.*"))} | {"crawler/crawler.yaml": ROOT / "Examples/crawler/crawler.yaml"}
+    sources |= {f"{path.parent.name}/{path.name}": path for path in sorted(ROOT.glob("cluster-configs/kubernetes*/*"))}
     return {f"{folder}/share/doc/coterie/examples/{name}": path.read_bytes() for name, path in sources.items()}
 
 
@@ -95,7 +96,7 @@ def main() -> None:
     with zipfile.ZipFile(path, "w") as wheel:
         for name, content in files.items():
             entry = zipfile.ZipInfo(name, date)
-            entry.external_attr = (0o100755 if ".data/scripts/" in name else 0o100644) << 16
+            entry.external_attr = (0o100755 if ".data/scripts/" in name or content.startswith(b"#!") else 0o100644) << 16
             wheel.writestr(entry, content, zipfile.ZIP_DEFLATED)
     print(path)
 

@@ -1,0 +1,33 @@
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: coterie-workers}
+spec:
+  # Remove this line if an autoscaler sets the number.
+  replicas: 2
+  template:
+    spec:
+      containers:
+        - name: worker
+          # A worker node runs one shard for each whole core.
+          resources:
+            limits: {cpu: "1", memory: 2Gi}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: coterie}
+spec:
+  template:
+    spec:
+      containers:
+        - name: coterie
+          resources:
+            requests: {cpu: 200m, memory: 256Mi}
+            limits: {memory: 1Gi}
+          # The part of each volume that inputs, results and the cache may fill.
+          env:
+            - {name: COTERIE_JOB_STORAGE, value: 16GiB}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: {requests: {storage: 20Gi}}
