@@ -1,4 +1,4 @@
-"""scripts/check kubernetes: Coterie as a StatefulSet and the six patterns from `coterie expand --for kubernetes`, under Pod Security `restricted`."""
+"""scripts/check kubernetes: Coterie as a StatefulSet, its jobs, and the six patterns from `coterie expand --for kubernetes`, under Pod Security `restricted`."""
 
 import argparse
 import json
@@ -14,7 +14,9 @@ import debian_images
 import image_archive
 import kubernetes_cluster
 import kubernetes_fields
+import kubernetes_jobs
 import kubernetes_node_loss
+import kubernetes_shop
 import small_pods
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
@@ -262,10 +264,22 @@ class Trial:
         self.node_loss("cut-link", lambda node: self.cluster.set_link(node, False), lambda node: self.cluster.set_link(node, True))
 
     def node_loss(self, name, fail, repair):
+        self.in_namespace(name, lambda trial: kubernetes_node_loss.NodeLoss(trial, TOOLS).run(name, fail, repair))
+
+    def shop(self):
+        kubernetes_shop.load_images(self.cluster)
+        self.in_namespace("shop", kubernetes_shop.run)
+
+    def jobs(self):
+        # A drain would evict the other trials' pods too, and wait for their disruption budget.
+        self.kubectl("delete", "namespace", self.namespace, "alone", "small", "--ignore-not-found", timeout=300)
+        kubernetes_jobs.Jobs(self.cluster, self.say).run()
+
+    def in_namespace(self, name, run):
         trial = Trial(self.cluster, self.binaries, name)
         try:
             trial.start()
-            kubernetes_node_loss.NodeLoss(trial, TOOLS).run(name, fail, repair)
+            run(trial)
         finally:
             self.fails += trial.fails
             trial.kubectl("delete", "namespace", name, "--wait=false")
@@ -340,7 +354,8 @@ def load_coterie(cluster, image):
 
 def main():
     parser = argparse.ArgumentParser(prog="scripts/check kubernetes")
-    trials = ["alone", "patterns", "fields", "standing", "credentials", "operations", "replacement", "election", "containers", "power", "link"]
+    trials = ["alone", "patterns", "fields", "standing", "credentials", "operations", "replacement", "election", "containers", "power", "link",
+              "shop", "jobs"]
     parser.add_argument("--only", nargs="+", choices=trials, default=trials)
     source = parser.add_mutually_exclusive_group()
     source.add_argument("--image", type=os.path.abspath)

@@ -118,7 +118,7 @@ class Cluster:
         self.certificates()
         pause_image(self.directory)
         self.control.create(self.path("pause"))
-        resolver = self.write("resolv.conf", "nameserver 127.0.0.1\n")
+        resolver = self.write("resolv.conf", f"nameserver {DNS}\n")
         # Without a MAC address of its own, the bridge would take that of a port, and lose it with that node.
         self.execute("sh", "-ec", f"""
             ip link add {BRIDGE} address 02:00:00:00:00:01 up type bridge; ip address add {CONTROL}/24 dev {BRIDGE}
@@ -221,7 +221,7 @@ class Cluster:
             for entry in index["manifests"]:
                 name = entry["annotations"]["io.containerd.image.name"]
                 registry = name.split("/")[0]
-                whole = name if "." in registry or registry == "localhost" else "docker.io/" + name
+                whole = name if "." in registry or registry == "localhost" else ("docker.io/" if "/" in name else "docker.io/library/") + name
                 pinned[whole] = whole.rsplit(":", 1)[0] + "@" + entry["digest"]
                 node.ctr("images", "tag", "--force", name, *({whole, pinned[whole]} - {name}))
         return pinned

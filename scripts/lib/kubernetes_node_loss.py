@@ -138,10 +138,10 @@ class NodeLoss:
 
     @contextmanager
     def producing(self) -> Iterator[None]:
-        """Puts jobs through the Service from a surviving node, each with a new client."""
+        """Puts jobs through the Services that `expand` names, from a surviving node, each with a new client."""
         cluster, stop = self.trial.cluster, threading.Event()
         key = cluster.secret_file("producer.key", self.field("secret/coterie-key", ".data.key"))
-        address = self.field("service/coterie", ".spec.clusterIP") + ":7630"
+        address = ",".join(f"{name}.{self.trial.namespace}.svc.cluster.local:7630" for name in ("coterie-nodes", "coterie"))
 
         def produce() -> None:
             while not stop.wait(0.4):
@@ -217,7 +217,7 @@ class NodeLoss:
             return
         waits = [put.end - put.start for put in during]
         earlier = [done[put.job][-1] for put in self.puts if put.start <= failed and put.job in done]
-        self.trial.say(f"{name}: queue", is_drained and not lost, acknowledged=len(self.acknowledged()), lost=lost, doneDuringOutage=is_drained,
+        self.trial.say(f"{name}: queue", is_drained and not lost and not errors, acknowledged=len(self.acknowledged()), lost=lost, doneDuringOutage=is_drained,
                        repeated=sum(len(times) > 1 for times in done.values()), failedPuts=len(errors), firstErrors=errors[:3],
                        nextPutSeconds=round(during[0].end - failed, 1), nextJobSeconds=round(min(done[put.job][0] for put in during) - failed, 1),
                        interruptedJobsSeconds=round(max(earlier) - failed, 1),

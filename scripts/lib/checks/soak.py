@@ -47,7 +47,7 @@ AREAS = {
     },
     "systems": {
         "vm": Step("scripts/check vm --package .build/package/*.deb", 180, needs=("package",)),
-        "kubernetes": Step("scripts/check kubernetes --image .build/package/coterie-image_*.tar", 60, needs=("package",)),
+        "kubernetes": Step("scripts/check kubernetes --image .build/package/coterie-image_*.tar", 90, needs=("package",)),
     },
     "tests": {
         "long-tests": Step("scripts/test-python Tests/Processes -m long", 210, needs=("programs", "previous"), runs_alone=True),
