@@ -3,11 +3,14 @@
 import pwd
 import re
 import signal
+import subprocess
+import sys
 import urllib.request
+from pathlib import Path
 
 import pytest
 import stand_ins
-from cluster import TIMEOUT, Node, until, workspace
+from cluster import REPOSITORY, TIMEOUT, Node, until, workspace
 
 OLD, NEW = ("sha256:" + digit * 64 for digit in "21")
 CACHED = ("scatter", "--cache", "--index", "2", "--leaf", "echo $EDITION")
@@ -27,10 +30,10 @@ def workers(cluster):
     return [member["name"] for member in cluster["n0"].client.json("members")["members"] if member["worker"]]
 
 
-def add_worker(cluster, image, edition=""):
+def add_worker(cluster, image, edition="", **variables):
     node = Node(cluster, len(cluster.nodes))
     node.flags += ["--join", cluster["n0"].address, "--worker", f"--worker-image={image}", "--cores=2", "--shared-dir=/"]
-    node.environment = {"EDITION": edition}
+    node.environment = {"EDITION": edition, **variables}
     cluster.nodes.append(node)
     cluster.start([node.name])
     until("the worker has the log", lambda: node.client.json("status")["appliedIndex"] and node.name in workers(cluster))
@@ -111,3 +114,20 @@ def test_a_job_outlasts_any_number_of_stopped_workers(cluster):
 def test_a_worker_without_an_image_is_turned_away(cluster):
     assert cluster.add("--worker").process.wait(TIMEOUT) != 0
     assert "has only container workers" in (cluster.directory / "n1.log").read_text()
+
+
+def run_python(cluster, script):
+    variables = {"PYTHONPATH": str(REPOSITORY / "clients/python/src"), "COTERIE_URL": f"http://127.0.0.1:{cluster['n0'].http_port}",
+                 "COTERIE_KEY_FILE": str(cluster.key), "HOME": str(cluster.directory)}
+    return subprocess.run([sys.executable, "-c", script], env=variables, cwd="/", capture_output=True, text=True, timeout=60, check=False)
+
+
+@pytest.mark.long
+def test_an_executor_fails_if_the_image_has_no_python(cluster):
+    (tools := cluster.directory / "tools").mkdir()
+    for program in Path("/usr/bin").iterdir():
+        if not program.name.startswith("python"):
+            (tools / program.name).symlink_to(program)
+    add_worker(cluster, OLD, PATH=str(tools))
+    done = run_python(cluster, "import coterie\nwith coterie.Executor(packages=[]) as pool: pool.submit(int).result()")
+    assert done.returncode == 1 and "no node can run the calls" in done.stderr

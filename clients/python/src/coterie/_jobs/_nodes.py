@@ -15,6 +15,8 @@ from .._errors import CoterieError
 from .._protocol import NO_PYTHON, UNFIT
 
 _HOSTNAME = "kubernetes.io/hostname"
+#: Container workers share an image, and their members run no pods, so another node would do no better.
+_CONTAINER_TAGS = {"coterie.internal/image", "coterie.internal/workers"}
 
 
 def leaf_nodes(status: Mapping[str, Any]) -> list[str]:
@@ -58,6 +60,8 @@ class LeftOut:
         """A selector for a node that has not been tried, for a job whose leaves were all placed on the others."""
         tags = {key: value for key, value in on.items() if not key.startswith("kubernetes.io/")}
         for member in transport.call("GET", "/v1/members")["members"]:
+            if _CONTAINER_TAGS & member["tags"].keys():
+                continue
             name, is_ready = member["name"], member["state"] == "alive" and not member["cordoned"]
             if is_ready and name not in self.reasons and on.get(_HOSTNAME, name) == name and tags.items() <= member["tags"].items():
                 return {**on, _HOSTNAME: name}
