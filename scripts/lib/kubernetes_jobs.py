@@ -31,7 +31,7 @@ EVERYDAY = {
     "the image's variables": ("coterie scatter --index 1 --leaf 'echo $EDITION ${PATH#*:}'", "echo 1 /opt/science/bin:/usr/bin:/bin"),
 }
 UPLOAD = """python -c 'import coterie
-print(coterie.connect().scatter(leaf="sha256sum large.bin", index=1, files=["large.bin"]).result(), end="")'"""
+print(coterie.connect().submit("sha256sum large.bin", index=1, files=["large.bin"]).result(), end="")'"""
 #: Shards are slow until this file appears in the shared volume, so that the jobs outlast the faults.
 HURRY = "hurry"
 SAMPLES = 200

@@ -1,7 +1,7 @@
 """Measures what more and more worker nodes cost the leader. Needs root.
 
-Three members and the container workers, each with one core, are processes in network namespaces. Shards sleep for a second and print a
-line. Bytes are counted at the leader's interface, with all headers. Prints a table on stderr and one JSON object on stdout.
+Three members and the container workers, each with one core, are processes in network namespaces. Shards sleep for two seconds and print
+a line. Bytes are counted at the leader's interface, with all headers. Prints a table on stderr and one JSON object on stdout.
 """
 
 import functools
@@ -17,7 +17,7 @@ from bench.rows import Row
 from cluster import Cluster, Failure, Node, new_parser
 from engine_gates.common import expect, shell, traffic
 
-MEMBERS, WAVES, IDLE_SECONDS = 3, 40, 20
+MEMBERS, WAVES, IDLE_SECONDS = 3, 20, 10
 
 
 def costs(node: Node) -> tuple[float, float, float]:
@@ -53,7 +53,7 @@ def measure(programs: Path, count: int) -> Iterator[Row]:
         yield Row("idle leader, KB/s", size / seconds / 1000)
         yield Row("idle worker, KB/s", costs_since(workers[0], worker_before)[2] / seconds / 1000)
         before, shards = costs(leader), count * WAVES
-        expect("the job", shell(client, f"coterie scatter --index {shards} --leaf 'sleep 1; echo' | wc -l", seconds=600).strip(), str(shards))
+        expect("the job", shell(client, f"coterie scatter --index {shards} --leaf 'sleep 2; echo' | wc -l", seconds=600).strip(), str(shards))
         seconds, cpu, size = costs_since(leader, before)
         if client.json("leader")["term"] != term:
             raise Failure("the leader changed meanwhile (repeat this on an idle machine)")
