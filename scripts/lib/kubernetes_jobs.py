@@ -66,7 +66,7 @@ class Jobs:
                 for trial in (self.everyday, self.limits, self.upload, self.clients, self.faults, self.reruns):
                     trial()
         except Failure as error:
-            self.say("jobs", False, error=str(error))
+            self.say("jobs", False, error=str(error), logs={log.name: log.read_text()[-1500:] for log in self.laptop.home.glob("*.log")})
         self.cluster.kubectl("delete", "namespace", "coterie-jobs", "--wait=false", check=False)
 
     def install(self) -> None:
@@ -98,12 +98,12 @@ class Jobs:
         self.say("a worker has its pod's limits", len(leaves) == 2 and all("workers" in leaf for leaf in leaves), leaves=sorted(leaves))
 
     def upload(self) -> None:
-        """Python's upload fills a slow tunnel for longer than `connect` waits for an answer."""
+        """Python's upload fills a slow tunnel for longer than `connect` waits for an answer. That can leave kubectl half blocked."""
         self.laptop.run("head -c 30M /dev/urandom >large.bin")
-        before = self.laptop.read("connect.log")
         with self.laptop.slow_uplink():
             output = self.laptop.run(UPLOAD)
-        self.say("a long upload", output == self.laptop.run("sha256sum large.bin") and self.laptop.read("connect.log") == before)
+        until("every new connection is served", lambda: self.laptop.run("for _ in {1..10}; do coterie leader --timeout 3s; done"), 60)
+        self.say("a long upload", output == self.laptop.run("sha256sum large.bin"))
 
     def clients(self) -> None:
         """The example's pod, and a Python program in its place."""
