@@ -129,5 +129,5 @@ def test_an_executor_fails_if_the_image_has_no_python(cluster):
         if not program.name.startswith("python"):
             (tools / program.name).symlink_to(program)
     add_worker(cluster, OLD, PATH=str(tools))
-    done = run_python(cluster, "import coterie\nwith coterie.Executor(packages=[]) as pool: pool.submit(int).result()")
+    done = run_python(cluster, "import coterie\nwith coterie.Executor(python='python3') as pool: pool.submit(int).result()")
     assert done.returncode == 1 and "no node can run the calls" in done.stderr
