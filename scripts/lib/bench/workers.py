@@ -1,6 +1,6 @@
 """Measures what more and more worker nodes cost the leader. Needs root.
 
-Three members and the container workers, each with one core, are processes in network namespaces. Shards sleep for two seconds and print
+Three members and the container workers, each with one core, are processes in network namespaces. Shards sleep for some seconds and print
 a line. Bytes are counted at the leader's interface, with all headers. Prints a table on stderr and one JSON object on stdout.
 """
 
@@ -14,10 +14,12 @@ from pathlib import Path
 
 from bench.report import report
 from bench.rows import Row
-from cluster import Cluster, Failure, Node, new_parser
+from cluster import Cluster, Failure, Node, new_parser, workspace
 from engine_gates.common import expect, shell, traffic
 
-MEMBERS, WAVES, IDLE_SECONDS = 3, 20, 10
+MEMBERS, JOB_SECONDS, IDLE_SECONDS = 3, 40, 10
+#: With more shards a second, sixty workers would fill the two cores of a small machine.
+RATE_LIMIT = 15
 
 
 def costs(node: Node) -> tuple[float, float, float]:
@@ -41,7 +43,16 @@ def measure(programs: Path, count: int) -> Iterator[Row]:
     for node in cluster.nodes:
         node.flags = [f"--join={member.address}" for member in members]
         node.flags += [f"--expect={MEMBERS}", "--container-workers"] if node in members else ["--worker", "--worker-image=bench", "--cores=1"]
+    # On hosts of their own, the workers would take neither the members' disk nor their cores.
+    memory_disk = cluster.cleanup.enter_context(workspace("/dev/shm"))
+    for node in workers:
+        node.data = memory_disk / node.name
+        node.socket = f"unix:{node.data}/agent.sock"
     with cluster:
+        for node in members:
+            os.setpriority(os.PRIO_PGRP, node.process.pid, -15)
+            if (session := Path(f"/proc/{node.process.pid}/autogroup")).exists():
+                session.write_text("-15")
         leader, client = cluster[cluster.leader()], cluster.client([member.name for member in members])
         term = client.json("leader")["term"]
         # Gossip still spreads the joins at first.
@@ -52,8 +63,9 @@ def measure(programs: Path, count: int) -> Iterator[Row]:
         yield Row("idle leader, % of a core", 100 * cpu / seconds)
         yield Row("idle leader, KB/s", size / seconds / 1000)
         yield Row("idle worker, KB/s", costs_since(workers[0], worker_before)[2] / seconds / 1000)
-        before, shards = costs(leader), count * WAVES
-        expect("the job", shell(client, f"coterie scatter --index {shards} --leaf 'sleep 2; echo' | wc -l", seconds=600).strip(), str(shards))
+        duration = max(2, count // RATE_LIMIT)
+        before, shards = costs(leader), count * (JOB_SECONDS // duration)
+        expect("the job", shell(client, f"coterie scatter --index {shards} --leaf 'sleep {duration}; echo' | wc -l", seconds=600).strip(), str(shards))
         seconds, cpu, size = costs_since(leader, before)
         if client.json("leader")["term"] != term:
             raise Failure("the leader changed meanwhile (repeat this on an idle machine)")
