@@ -12,6 +12,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from bench.options import parse_with_previous
 from bench.report import report
 from bench.rows import Row
 from cluster import Cluster, Failure, Node, new_parser, workspace
@@ -80,5 +81,5 @@ def measure(programs: Path, count: int) -> Iterator[Row]:
 def main() -> int:
     parser = new_parser(__doc__)
     parser.add_argument("--workers", type=int, nargs="+", default=[10, 30, 60], metavar="N", help="default: 10 30 60")
-    options = parser.parse_args()
-    return report({f"{count} workers": functools.partial(measure, count=count) for count in options.workers}, options.binaries)
+    options = parse_with_previous(parser)
+    return report({f"{count} workers": functools.partial(measure, count=count) for count in options.workers}, options.binaries, options.previous)
