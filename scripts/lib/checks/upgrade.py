@@ -66,8 +66,8 @@ def roll(cluster: Cluster, servers: load.Servers, containers: set[str], step: in
             if before.python_client:
                 for node in cluster.nodes:
                     load.check_python(old, before.python_client, f"http://127.0.0.1:{node.http_port}")
-            if lost := containers - load.running_containers(old):
-                raise Failure(f"no longer running: {sorted(lost)}")
+            if lost := containers - (running := load.running_containers(old)):
+                raise Failure(f"no longer running: {sorted(lost)}; new: {sorted(running - containers)}")
             print(f"ok  {before.name} -> {after.name}: {stage} of {len(cluster.nodes)} nodes upgraded, feature level {level}", flush=True)
 
         check(0)
