@@ -57,6 +57,6 @@ export SCHEMATHESIS_HOOKS=$work/hooks.py
 printf '[parameters]\n"query.timeoutMilliseconds" = 1\n' | tee any.toml >known.toml
 printf '"path.id" = "known"\n"path.shard" = "0"\n"path.part" = "stderr"\n' >>known.toml
 check known.toml --include-path-regex '^/v1/gathers/.id.' --exclude-method DELETE --exclude-path-regex retry "$@"
-# The job of a retry or of a generated submission waits for the node, and so would requests for its results. Events have no end.
+# The job of a retry or of a generated submission waits for the node, and so would requests for its results and logs. Events have no end.
 check known.toml --include-path-regex retry "$@"
-check any.toml --exclude-path-regex '/(events|out|output|results)$' "$@"
+check any.toml --exclude-path-regex '/(events|out|output|results|gathers/.id./logs)$' "$@"
