@@ -74,6 +74,7 @@ def test_work_continues_after_an_outage_and_a_new_address(programs, route, secon
         cancelled = start("cancelled", f"coterie scatter --name cancelled {endless}")
         hurried = start("hurried", f"coterie scatter --name hurried --timeout 20s {endless}")
         interrupted = start("interrupted", f"echo $$ >pid; exec coterie scatter --name interrupted {endless}")
+        stack.callback(lambda: print(desk.run("ls; tail *.log"), states()))
         until("all work is under way", lambda: desk.run("ls").count("began-") == 5 and len(states()) >= 12, 120)
         assert [name for name, client in clients.items() if client.poll() is not None] == []
 
@@ -91,7 +92,6 @@ def test_work_continues_after_an_outage_and_a_new_address(programs, route, secon
         cable(desk, "up")
 
         outcomes = {name: (client.wait(TIMEOUT), desk.run(f"cat {name}.log").count("waiting up to")) for name, client in clients.items()}
-        print(desk.run("tail *.log"))
         assert outcomes == dict.fromkeys(WORK, (0, 1))
         assert (cancelled.wait(TIMEOUT), states()["cancelled"]) == (1, "cancelled")
         assert desk.run("sort began-pipe") == desk.run("seq 9"), "finished shards do not run again"
