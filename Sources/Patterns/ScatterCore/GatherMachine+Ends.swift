@@ -28,8 +28,7 @@ extension GatherMachine {
     ) {
         let shard = attempt.shard
         effects.append(.discard(attempt.id))
-        // A leaf that is being stopped cancels its own attempts. That counts as a lost attempt, not as a failure.
-        if outcome == .cancelled { return lose(attempt, node: node(of: attempt.leaf), isRemoved: true, now: now) }
+        if outcome == .cancelled { return handBack(attempt, now: now) }
         let verdict = outcome.verdict
         let node = node(of: attempt.leaf)
         if spares(shard, on: node, outcome, standardError: standardError, now: now) {
@@ -49,6 +48,15 @@ extension GatherMachine {
         }
         if shards[shard].copies > 0 { return }
         putBack(shard, due: now + backOff(failures: Int(shards[shard].failures)))
+    }
+
+    /// A leaf that is being stopped, or leaves a full disk, cancels its own attempts. That counts as a lost attempt, not as
+    /// a failure. Every leaf of a large node may do so in turn, which counts once.
+    private mutating func handBack(_ attempt: Attempt, now: MonotonicTime) {
+        let node: String = node(of: attempt.leaf)
+        let isRepeat: Bool = shards[attempt.shard].avoid.last?.node == node
+        avoidPlace(of: attempt, isUnfit: true, now: now)
+        lose(attempt, node: node, isRemoved: true, blamesShard: !isRepeat, now: now)
     }
 
     /// Handles an attempt that was lost with its leaf. The shard runs again unless it has exceeded its limits.

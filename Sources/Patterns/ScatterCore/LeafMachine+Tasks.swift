@@ -56,13 +56,6 @@ extension LeafMachine {
         }
     }
 
-    /// Ends a task whose input the driver could not store. The driver has recorded that error as the task's result.
-    public mutating func inputNotKept(_ id: LeafTaskID) {
-        guard tasks[id]?.stage == .receiving else { return }
-        active -= 1
-        end(id)
-    }
-
     private mutating func enqueue(_ id: LeafTaskID, now: MonotonicTime) {
         guard let at = tasks.index(forKey: id) else { return }
         if !hasWorkAtHand { lookahead.progressedAt = now }

@@ -277,6 +277,12 @@ public struct LeafMachine {
         isAdvanceDue = true
     }
 
+    /// The leaf returns its unstarted shards, and exits once its results are committed.
+    public mutating func leave() {
+        intake = .leaving
+        isAdvanceDue = true
+    }
+
     /// Called when the connection can take more results, or the program can take more shards.
     public mutating func drained() { advanceSoon() }
 

@@ -17,7 +17,7 @@ final class SpoolFile {
     init(in directory: String) throws(CoterieError) {
         var template = Array("\(directory)/.spool-XXXXXX".utf8CString)
         let file = template.withUnsafeMutableBufferPointer { buffer in buffer.baseAddress.map { mkstemp($0) } ?? -1 }
-        guard file >= 0 else { throw failure("cannot make a file in \(directory)") }
+        guard file >= 0 else { throw writeFailure("cannot make a file in \(directory)") }
         _ = fcntl(file, F_SETFD, FD_CLOEXEC)
         _ = template.withUnsafeBufferPointer { buffer in buffer.baseAddress.map { unlink($0) } }
         descriptor = file
@@ -31,7 +31,7 @@ final class SpoolFile {
             let n = pwrite(
                 descriptor, bytes.baseAddress?.advanced(by: done), bytes.count - done, off_t(clamping: count))
             if n < 0 && errno == EINTR { continue }
-            guard n > 0 else { throw failure("cannot write to the scratch directory") }
+            guard n > 0 else { throw writeFailure("cannot write to the scratch directory") }
             done += n
             count += UInt64(n)
         }
@@ -171,7 +171,7 @@ final class ResultBuffer {
         guard (count + UInt64(bytes)) >> 20 != count >> 20,
             let why = ScratchSpace(of: directory)?.refusal(ofWriter: count)
         else { return }
-        throw CoterieError(.failed, why)
+        throw CoterieError(.failed, why).caused(by: .diskFull)
     }
 
     func append(contentsOf other: ResultBuffer) throws(CoterieError) {

@@ -9,6 +9,9 @@ import PatternKit
 
 /// The room on the file system where commands write.
 struct ScratchSpace {
+    /// A little more than the free space at which a node counts as full by default.
+    private static let leastFloor: UInt64 = 48 << 20
+
     let free: UInt64
     /// Below this much free space, commands that write a lot are stopped. The node keeps a reserve of disk space free
     /// of stored job data, and this limit is half of that reserve. On small disks the limit is raised, so that commands
@@ -17,7 +20,7 @@ struct ScratchSpace {
 
     init(free: UInt64, total: UInt64) {
         self.free = free
-        floor = max(min(total / 20, 1 << 30), min(total / 4, 48 << 20))
+        floor = max(min(total / 20, 1 << 30), min(total / 4, ScratchSpace.leastFloor))
     }
 
     init?(of directory: String) {
@@ -28,6 +31,8 @@ struct ScratchSpace {
             free: hasInodes ? UInt64(info.f_bavail) &* UInt64(info.f_frsize) : 0,
             total: UInt64(info.f_blocks) &* UInt64(info.f_frsize))
     }
+
+    var isExhausted: Bool { free < min(floor, ScratchSpace.leastFloor) }
 
     /// Why a command that has written `bytes` must stop; nil if it may continue. A command is stopped once it has
     /// written more than the remaining free space, so the largest writers are stopped first.

@@ -287,6 +287,16 @@ private struct Bench {
         #expect(bench.progress.failed == 1)
     }
 
+    @Test(arguments: [(nodes: 1, state: GatherState.running), (nodes: 2, state: .failed)])
+    func handingBackCountsOnceForEachVisitOfANode(nodes: UInt64, state: GatherState) {
+        var bench = Bench(shards: 1) { $0.retries = 0 }
+        for leaf in UInt64(1)...64 where bench.machine.state == .running {
+            bench.end(bench.ask(leaf, node: "node\(leaf % nodes)"), .cancelled)
+            bench.machine.lost(LeafID(leaf), now: bench.now)
+        }
+        #expect(bench.machine.state == state)
+    }
+
     @Test func aStragglerIsCopiedAndTheLoserCancelled() {
         var bench = Bench(shards: 8)
         var slow: ShardGrant?

@@ -73,7 +73,8 @@ final class CommandRunner: ShardRunner {
     }
 
     private func fail(_ task: ShardTask, _ error: CoterieError) {
-        let outcome: AttemptOutcome = error.code == .badInput ? .impossible(error.message) : .notStarted(error.message)
+        let outcome: AttemptOutcome =
+            error.code == .badInput ? .impossible(error.message) : AttemptOutcome(unstarted: error)
         loop.beforeWaiting { [weak self] in self?.finish(task, ShardTask.Result(outcome)) }
     }
 

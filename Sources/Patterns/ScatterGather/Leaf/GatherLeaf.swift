@@ -28,6 +28,9 @@ public final class GatherLeaf: SuppliedContainer {
     private let beat: LoopTimer
     private var outage = Outage()
     private let isDisconnected = LoopCondition()
+    private let disk: FullDisk
+    /// The failures that wait for the answer of ``disk``. No shard starts meanwhile.
+    private var openFailures: Int = 0
 
     public init(
         loop: EventLoop, options: GatherLeafOptions, transport: any GatherTransport,
@@ -41,12 +44,20 @@ public final class GatherLeaf: SuppliedContainer {
             LeafSettings(
                 pod: options.name, node: options.node, rootSilence: options.rootSilence,
                 storedResultBytes: ResultBuffer.memoryLimit + 1...ResultWriter.resultLimit))
+        disk = FullDisk(
+            directory: options.scratch, node: options.node, job: options.gather, transport: transport, loop: loop)
         alarm = LoopTimer(loop: loop)
         beat = LoopTimer(loop: loop)
     }
 
     public func start() throws(CoterieError) {
-        workspace = try Workspace(scratch: options.scratch)
+        do { workspace = try Workspace(scratch: options.scratch) } catch {
+            guard disk.isSuspected else { throw error }
+            return failUnlessMoving { [report] in
+                report("leaf: \(error)")
+                $0.stop(code: 1)
+            }
+        }
         loop.spawn { [self] in await connect() }
         beat.start(every: LeafMachine.beatInterval) { [weak self] in
             guard let self else { return }
@@ -66,7 +77,8 @@ public final class GatherLeaf: SuppliedContainer {
         let runner: (any ShardRunner)? = runner
         let channel: GatherChannel? = channel
         return LeafConditions(
-            window: runner?.window ?? 1, hasRoom: runner?.hasRoom ?? false, isIdle: runner?.isIdle ?? true,
+            window: runner?.window ?? 1, hasRoom: openFailures == 0 && runner?.hasRoom ?? false,
+            isIdle: openFailures == 0 && runner?.isIdle ?? true,
             isCongested: channel?.isCongested ?? false, lastHeard: channel?.lastHeard ?? .zero)
     }
 
@@ -110,7 +122,7 @@ public final class GatherLeaf: SuppliedContainer {
             tasks[id] = ShardTask(id, order, keepsFailure: keepsFailure, scratch: options.scratch, now: loop.now)
         case .appendInput(let id, let bytes): if let task = tasks[id] { append(bytes, to: task) }
         case .fetchInput(let id, let parts): if let task = tasks[id] { fetch(parts, for: task) }
-        case .run(let id): if let task = tasks[id] { runner?.run(task) }
+        case .run(let id): if let task = tasks[id] { run(task) }
         case .interrupt(let id): tasks[id]?.isInterrupted = true
         case .storeResult(let id, let epoch): if let task = tasks[id] { storeResult(of: task, epoch: epoch) }
         case .sendPiece(let id, let isReplicated):
@@ -192,7 +204,7 @@ public final class GatherLeaf: SuppliedContainer {
         self.handle = handle
         loop.spawn { [self] in
             do throws(CoterieError) { try await step(handle) } catch {
-                change { $0.preparationFailed("a leaf cannot start: \(error)", standardError: "") }
+                failUnlessMoving { $0.preparationFailed("a leaf cannot start: \(error)", standardError: "") }
             }
         }
     }
@@ -215,7 +227,7 @@ public final class GatherLeaf: SuppliedContainer {
             switch try await WorkspacePreparation(job: job, handle: handle, options: options, report: report).run() {
             case .ready(let workspace): await startProgram(of: job, in: workspace)
             case .setupFailed(let why, let standardError, let output):
-                change { $0.preparationFailed(why, standardError: standardError, output: output) }
+                failUnlessMoving { $0.preparationFailed(why, standardError: standardError, output: output) }
             }
         }
     }
@@ -242,32 +254,52 @@ public final class GatherLeaf: SuppliedContainer {
 
     private func use(_ runner: any ShardRunner) {
         self.runner = runner
-        runner.onEnd = { [weak self] task, result in
-            guard let self else { return }
-            task.result = result
-            machine.ran(
-                task.id, result.outcome, bytes: result.facts.bodyBytes, isConfirmed: result.isConfirmed, now: loop.now)
-            carryOut()
-            if result.isConfirmed { task.input = ResultBuffer(directory: options.scratch) }
-        }
+        runner.onEnd = { [weak self] in self?.ended($0, with: $1) }
         runner.onConfirm = { [weak self] task in
             guard let self else { return }
             change { $0.confirmed(task.id) }
             task.input = ResultBuffer(directory: options.scratch)
         }
         runner.onGiveUp = { [weak self] why, standardError in
-            self?.change { $0.gaveUp(why, standardError: standardError) }
+            guard let self else { return }
+            // A stream leaf gives up for its program's answers, which no other node would mend.
+            guard !job.spec.streamLeaf else { return change { $0.gaveUp(why, standardError: standardError) } }
+            failUnlessMoving { $0.gaveUp(why, standardError: standardError) }
         }
     }
 
     // MARK: - Inputs and results
 
     private func append(_ bytes: [UInt8], to task: ShardTask) {
+        guard task.inputError == nil else { return }
         do { try task.input.append(bytes) } catch {
-            task.result = ShardTask.Result(.notStarted(error.message))
+            task.inputError = error
             task.input = ResultBuffer(directory: options.scratch)
-            machine.inputNotKept(task.id)
         }
+    }
+
+    private func run(_ task: ShardTask) {
+        if let error = task.inputError { return ended(task, with: ShardTask.Result(AttemptOutcome(unstarted: error))) }
+        runner?.run(task)
+    }
+
+    private func ended(_ task: ShardTask, with result: ShardTask.Result) {
+        guard result.outcome != .exited(0), !task.isDropped, !task.isInterrupted else {
+            return record(result, of: task)
+        }
+        task.input = ResultBuffer(directory: options.scratch)
+        judgeFailure { [self] mustMove in
+            if mustMove { machine.leave() }
+            record(mustMove ? ShardTask.Result(.cancelled) : result, of: task)
+        }
+    }
+
+    private func record(_ result: ShardTask.Result, of task: ShardTask) {
+        task.result = result
+        machine.ran(
+            task.id, result.outcome, bytes: result.facts.bodyBytes, isConfirmed: result.isConfirmed, now: loop.now)
+        carryOut()
+        if result.isConfirmed { task.input = ResultBuffer(directory: options.scratch) }
     }
 
     private func fetch(_ parts: [BlobPart], for task: ShardTask) {
@@ -316,6 +348,21 @@ public final class GatherLeaf: SuppliedContainer {
     }
 
     // MARK: - The end
+
+    private func judgeFailure(then: @escaping (_ mustMove: Bool) -> Void) {
+        guard disk.isSuspected else { return then(false) }
+        openFailures += 1
+        loop.spawn { [self] in
+            let mustMove: Bool = await disk.mustMove()
+            openFailures -= 1
+            if mustMove { report("leaf: the node's disk is full, so its shards move to other nodes") }
+            then(mustMove)
+        }
+    }
+
+    private func failUnlessMoving(_ fail: @escaping (inout LeafMachine) -> Void) {
+        judgeFailure { [self] mustMove in change { if mustMove { $0.stop(code: 0) } else { fail(&$0) } } }
+    }
 
     private func exit(_ code: Int32) {
         runner?.stop()

@@ -62,6 +62,8 @@ final class ShardTask {
     /// The task's attempt id, which changes when another root adopts the task.
     var attempt: AttemptID
     var input: ResultBuffer
+    /// Why the input could not be kept. The task then fails when its turn comes.
+    var inputError: CoterieError?
     var result: Result?
     /// The blobs of the result, if the leaf has stored it.
     var storedOutput: [Blob] = []
@@ -85,6 +87,13 @@ final class ShardTask {
     func timeLeft(limit: TimeSpan?, now: MonotonicTime) -> TimeSpan? {
         if isInterrupted { return .milliseconds(1) }
         return [deadline.map { max($0 - now, .milliseconds(1)) }, limit].compactMap { $0 }.min()
+    }
+}
+
+extension AttemptOutcome {
+    /// Without room for the input, a retry on the same node would fare no better.
+    init(unstarted error: CoterieError) {
+        self = error.cause == .diskFull ? .notStored(error.message) : .notStarted(error.message)
     }
 }
 

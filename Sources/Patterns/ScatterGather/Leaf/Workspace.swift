@@ -235,6 +235,6 @@ func writeShippedFile(_ path: String, below top: String, isExecutable: Bool, _ b
         top + "/" + path, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC | O_NOFOLLOW, isExecutable ? 0o755 : 0o644)
     defer { if file >= 0 { close(file) } }
     guard file >= 0, writeAll(file, bytes) == nil else {
-        throw CoterieError(.failed, "cannot write the shipped file \(path): \(errnoText())")
+        throw writeFailure("cannot write the shipped file \(path)")
     }
 }

@@ -74,6 +74,7 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
         }
         if handle.job.awaitsSourceFiles, let failure = try await sources.storeFiles() {
             let end = JobEnd(.failed, because: "\(failure)", cause: SourceFeed.cause(of: failure))
+            try await leaveFullDisk()
             try await handle.send(.finish(epoch: epoch, end))
             return
         }
@@ -119,11 +120,22 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
             }
             try await merge.finish(&end, writer: writer, within: limit)
         }
+        if end.state == .failed, end.failure?.node == options.node, end.failure?.cause != .misalignedAnswers {
+            try await leaveFullDisk()
+        }
         guard !isStopped else { return }
         // A leaf that gives up sends only a message text, from which the failure's `cause` is derived. Store that cause
         // as a separate field in the record.
         end.failure = end.failure.map { $0.caused(by: $0.cause) }
         try await handle.send(.finish(epoch: epoch, end))
+    }
+
+    /// Fails this root instead of its job if the node's disk is full. The leader then starts the next root elsewhere.
+    private func leaveFullDisk() async throws(CoterieError) {
+        let disk = FullDisk(
+            directory: scratch, node: options.node, job: options.gather, transport: transport, loop: loop)
+        guard options.isPlacedByLeader, await disk.mustMove() else { return }
+        throw CoterieError(.failed, "the disk of node \(options.node) is full")
     }
 
     /// Called if the merge command's program is missing on this node. If another node may have the program, marks this

@@ -7,6 +7,7 @@ that was running fails, the programs that it has started are killed, and the nex
 from __future__ import annotations
 
 import contextlib
+import errno
 import faulthandler
 import itertools
 import os
@@ -52,6 +53,8 @@ from ._open_files import OpenFiles
 _POLL_SECONDS = 0.05
 #: The cluster does not retry a shard that ends with this code.
 _FAILED_EXIT = 65
+#: The child's last answer if the disk has no room for its outcomes or printed text.
+_DISK_FULL = b"full"
 
 
 def _read_frame(stream: BinaryIO) -> bytes | None:
@@ -177,8 +180,12 @@ class _Child:
                 _write_frame(answers, encode(news))
                 if news.is_spent:
                     break
-        except BaseException:
-            traceback.print_exc()
+        except BaseException as error:
+            with contextlib.suppress(Exception):
+                if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+                    _write_frame(answers, _DISK_FULL)
+                    requests.read()  # The parent ignores the answer of a child that has failed.
+                traceback.print_exc()
             os._exit(1)
         os._exit(0)
 
@@ -197,7 +204,10 @@ class _Child:
         while not self.has_ended():
             self._worker.relay.poll()
             if select.select([self._answers], [], [], _POLL_SECONDS)[0]:
-                if (answer := _read_frame(self._answers)) is not None:
+                if (answer := _read_frame(self._answers)) == _DISK_FULL:
+                    print("coterie: the node's disk has no room for the calls' results", file=sys.stderr)
+                    sys.exit(UNFIT_EXIT)
+                if answer is not None:
                     return answer
                 self.has_ended(wait=True)
             elif (stamp := self._outcomes.stamp()) != seen:
