@@ -49,6 +49,20 @@ def test_a_small_disk_costs_no_result(new_cluster, megabytes, seconds):
         assert client.run("gather", "result", "kept") == text
 
 
+@pytest.mark.long
+def test_a_lack_of_room_names_the_absent_node_that_has_some(new_cluster):
+    cluster = new_cluster()
+    cluster.nodes[1].flags += ["--job-storage", "32MiB"]
+    with cluster:
+        client = cluster.nodes[0].client
+        cluster.kill(["n2"], with_pods=True)
+        job = client.run("scatter", "--detach", "--index", "20", "--leaf", "head -c 2M /dev/urandom").strip()
+        reasons = until("the job waits for room", lambda: [text for text in client.json("gather", "show", job).get("waiting", []) if "no room" in text])
+        assert "no copy reaches n2" in reasons[0] and "bring back n2" in reasons[0]
+        cluster.start(["n2"])
+        client.run("gather", "wait", job)
+
+
 def test_one_large_node_keeps_what_two_small_ones_cannot(new_cluster):
     cluster = new_cluster()
     for node in cluster.nodes[1:]:

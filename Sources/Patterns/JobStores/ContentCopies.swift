@@ -231,12 +231,7 @@ final class ContentCopies {
             } else if deservesRoom(job) {
                 for (id, _) in full { await askForRoom(wish, on: id, owner: job.owner) }
             }
-            let remedies: [String] =
-                remedies(for: job) + [StorageShares.remedy(for: refusal.cause)]
-            throw CoterieError(
-                .tooLarge, "there is no room for the job's data (\(refusal.message))",
-                hint: remedies.joined(separator: ", or ")
-            ).caused(by: .noRoom)
+            throw noRoom(refusal, for: job, answered: holders + blob.holders + full.map(\.node))
         }
         let needed: Int = holders.count + copies
         let usable: Int = holders.count + nodes.count - placed.failed.count
@@ -248,6 +243,20 @@ final class ContentCopies {
                 ? "start a node without --worker, because worker nodes keep no data"
                 : "start another node, or submit the job with --copies \(usable); "
                     + "a host that is often off should be a worker node: coterie join --worker")
+    }
+
+    /// The nodes that have not answered may have the room, so the error names them too.
+    private func noRoom(_ refusal: CoterieError, for job: Job, answered: [NodeID]) -> CoterieError {
+        let absent: [NodeView] = view.nodes.filter {
+            view.configured.contains($0.id) && !answered.contains($0.id) && view.stores[$0.id]?.keepsCopies != false
+        }
+        let names: String = absent.map(\.name).sorted().prefix(3).joined(separator: ", ")
+        let repair: [String] = absent.isEmpty ? [] : ["bring back \(names) (see coterie status)"]
+        return CoterieError(
+            .tooLarge,
+            "there is no room for the job's data (\(refusal.message)\(absent.isEmpty ? "" : "; no copy reaches \(names)"))",
+            hint: (repair + remedies(for: job) + [StorageShares.remedy(for: refusal.cause)]).joined(separator: ", or ")
+        ).caused(by: .noRoom)
     }
 
     private func remedies(for job: Job) -> [String] {
