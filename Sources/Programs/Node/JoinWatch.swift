@@ -119,7 +119,7 @@ extension Agent {
         joinWatch.unresolved = options.joinNames
         joinWatch.onReached = { [weak self] in self?.input(.join([$0])) }
         let isOnHosts: Bool = directoryEntries(directory.path).contains(ReplicatedHostList.fileName)
-        joinWatch.add(options.join.filter { $0 != ready.address }, origin: isOnHosts ? "from up --hosts" : "--join")
+        joinWatch.add(options.join.filter { $0 != ready.address }, origin: isOnHosts ? "up --hosts" : "--join")
         let remembered = (knownPeers.load(lineage: core.lineage, seeds: options.join) + formerPeers).filter {
             $0 != ready.address
         }

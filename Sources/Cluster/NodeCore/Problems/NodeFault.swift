@@ -26,6 +26,8 @@ struct NodeFault: Sendable {
     var cause: Cause
     /// When the fault began, in milliseconds since 1970.
     var since: UInt64
+    /// Whether this is the answering node, and it cannot follow the log.
+    var isOutdatedSource: Bool = false
 }
 
 /// When this node first heard of each fault of a member.
@@ -90,7 +92,9 @@ extension NodeCore {
             return faults(of: member).map { cause in
                 let age: TimeSpan = now - (health.faultTimes.times[member.id]?[cause] ?? now)
                 let since: UInt64 = time.wall(ago: UInt64(clamping: age.milliseconds))
-                return NodeFault(id: member.id, name: member.name, cause: cause, since: since)
+                return NodeFault(
+                    id: member.id, name: member.name, cause: cause, since: since,
+                    isOutdatedSource: member.id == options.id && fitness.refusal != nil)
             }
         }
     }

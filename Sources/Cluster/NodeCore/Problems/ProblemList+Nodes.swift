@@ -22,12 +22,13 @@ extension ProblemList {
     var nodeProblems: [Problem] {
         let hasServices: Bool = nodes.contains { $0.cause == .noNftables } && !state.scheduling.services.isEmpty
         return nodes.compactMap { node in
+            let caveat: String = node.isOutdatedSource ? "; this list is that node's own, and may be outdated" : ""
             func problem(_ kind: Problem.Kind, _ what: String, _ error: String?, _ remedy: String, _ command: [String])
                 -> Problem
             {
                 Problem(
                     kind: kind, object: ("Node", node.name), source: .status, message: "node \(node.name) \(what)",
-                    since: node.since, lastError: error, remedy: remedy, command: command)
+                    since: node.since, lastError: error, remedy: remedy + caveat, command: command)
             }
             let describe: [String] = ["describe", "node", node.name]
             switch node.cause {
