@@ -114,6 +114,25 @@ def test_a_transfer_on_a_slow_link_starves_no_other_command(programs, line):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("protocol", ["all", "tcp"])
+def test_clients_leave_a_host_that_is_cut_off_from_the_others(programs, protocol):
+    with behind_a_jump_host(programs, "lab1", "lab2", "lab3") as (desk, _, hosts), contextlib.ExitStack() as stack:
+        desk.run("coterie up --detach --hosts lab1,lab2,lab3 --cores 4 --login-env")
+        clients = [stack.enter_context(running(desk, f"set -o pipefail; {WORK[name]}")) for name in ("attached", "result", "pool")]
+        until("all work is under way", lambda: desk.run("ls").count("began-") == len(clients))
+        entrance = next(host for host in hosts if any(" host-relay " in line for line in host.processes()))
+        others = [host for host in hosts if host is not entrance]
+        entrance.firewall(f"-A INPUT -p {protocol} -s {others[0].address},{others[1].address} -j DROP")
+        desk.run("touch offline")
+        assert [client.wait(TIMEOUT) for client in clients] == [0, 0, 0]
+        assert desk.json("coterie status")["node"]["name"] != entrance.name
+
+        for host in others:
+            host.firewall("-A INPUT -i eth0 -j DROP")
+        until("the host that is cut off answers if no other does", lambda: f"{entrance.name}  {entrance.address}" in desk.attempt("coterie status").stdout)
+
+
+@pytest.mark.long
 def test_an_attached_job_does_not_wait_long_for_a_stopped_cluster(programs):
     with behind_a_jump_host(programs, "lab1") as (desk, *_):
         desk.run("coterie up --detach --hosts lab1")

@@ -37,25 +37,25 @@ package struct RelayRoute: NodeRoute, Sendable {
     package var socket: String { directory + "/socket" }
     package var isRelayRunning: Bool { (try? UnixSocket.connect(to: socket)).map { close($0) } != nil }
 
-    /// Whether one of these addresses accepts a connection from this machine.
-    package static func anyAnswers(_ addresses: [String], loop: EventLoop) async -> Bool {
+    /// Whether one of these addresses, or at least `needed` of them, accept a connection from this machine.
+    package static func anyAnswers(_ addresses: [String], atLeast needed: Int = 1, loop: EventLoop) async -> Bool {
         let targets: [SocketAddress] = addresses.compactMap { SocketAddress(text: $0) }
         let changed = LoopCondition()
         var failed: Int = 0
-        var hasAnswered: Bool = false
+        var answered: Int = 0
         for target in targets {
             ByteStream.connect(loop: loop, to: target, timeout: probeTimeout) { result in
                 if case .success(let stream) = result {
                     stream.close()
-                    hasAnswered = true
+                    answered += 1
                 } else {
                     failed += 1
                 }
                 changed.signal()
             }
         }
-        while !hasAnswered, failed < targets.count { await changed.wait() }
-        return hasAnswered
+        while answered < needed, answered + failed < targets.count { await changed.wait() }
+        return answered >= needed
     }
 
     /// Starts the relay, unless it runs or a node answers directly. Returns why that has failed, with the code

@@ -1,5 +1,6 @@
 // `coterie host-relay`: the end of the ssh relay on a host. It connects streams to the node and console ports of the
-// members that this host's node knows, and to nothing else. It ends with that node, so that the relay moves on.
+// members that this host's node knows, and to nothing else. It ends with that node, or when the host is cut off
+// from most voters, so that the relay moves on.
 import ArgumentParser
 import Client
 import CommandKit
@@ -12,6 +13,10 @@ package struct HostRelayCommand: ParsableCommand {
     package static let configuration: CommandConfiguration = CommandConfiguration(
         commandName: "host-relay", abstract: "Connect the streams of `ssh-relay`, which starts this through ssh.",
         shouldDisplay: false)
+
+    /// A client that sets this variable understands ``cutOff`` in the place of `ready`, and then tries other hosts.
+    static let choiceVariable: String = "COTERIE_RELAY_CHOOSES"
+    static let cutOff: String = "cut-off"
 
     @Argument(help: "The cluster's directory.") var directory: String
     @Argument(help: "The id that its cluster must have.") var cluster: String
@@ -31,13 +36,19 @@ package struct HostRelayCommand: ParsableCommand {
 private final class HostRelay {
     /// Seconds without a byte from the client, after which this process ends.
     private static let silenceLimit: Int = 60
-    private static let refreshInterval: TimeSpan = .seconds(5)
+    private static let refreshInterval: TimeSpan = .seconds(2)
+    /// After how many failed probes in a row this process ends. If the host was cut off from the start, the client has
+    /// found no better one, and each search costs logins.
+    private static let probeLimits: (usual: Int, lastResort: Int) = (2, 20)
 
     private let data: String
     private let loop: EventLoop
     private let client: ClusterClient
     private var nodes: Set<SocketAddress> = []
     private var consoles: Set<SocketAddress> = []
+    private var voters: [String] = []
+    private var knowsLeader: Bool = false
+    private var hasFailedToConnect: Bool = false
 
     init(data: String, loop: EventLoop) {
         self.data = data
@@ -54,7 +65,8 @@ private final class HostRelay {
             throw CoterieError(.conflict, "its node is not a member of this cluster")
         }
         try await learnPorts()
-        writeOut("\n\(HostBootstrap.prefix)ready\n")
+        let isLastResort: Bool = await isCutOff()
+        writeOut("\n\(HostBootstrap.prefix)\(isLastResort ? HostRelayCommand.cutOff : "ready")\n")
         let streams = StreamMultiplexer(
             input: try ByteStream.adopt(loop: loop, descriptor: dup(0)),
             output: try ByteStream.adopt(loop: loop, descriptor: dup(1)), silenceLimit: HostRelay.silenceLimit,
@@ -62,13 +74,34 @@ private final class HostRelay {
         streams.onLoss = { Invocation.end(0) }
         streams.onOpen = { [self] text, then in loop.spawn { await self.connect(to: text, then: then) } }
         LoopTimer(loop: loop).start(every: .milliseconds(250)) { if kill(agent, 0) != 0 { Invocation.end(0) } }
-        repeat { await loop.sleep(HostRelay.refreshInterval) } while (try? await learnPorts()) != nil
+        var limit: Int = isLastResort ? HostRelay.probeLimits.lastResort : HostRelay.probeLimits.usual
+        var failedProbes: Int = isLastResort ? 1 : 0
+        while failedProbes < limit {
+            await loop.sleep(HostRelay.refreshInterval)
+            guard (try? await learnPorts()) != nil else { return }
+            guard !knowsLeader || hasFailedToConnect || failedProbes > 0 else { continue }
+            hasFailedToConnect = false
+            if await isCutOff() {
+                failedProbes += 1
+            } else {
+                (failedProbes, limit) = (0, HostRelay.probeLimits.usual)
+            }
+        }
+    }
+
+    private func isCutOff() async -> Bool {
+        guard environmentVariable(HostRelayCommand.choiceVariable) != nil,
+            let needed = try? await client.query(.status)["quorum"]?.int("needed")
+        else { return false }
+        return await !RelayRoute.anyAnswers(voters, atLeast: Int(needed), loop: loop)
     }
 
     private func learnPorts() async throws(CoterieError) {
         let members: [JSONValue] = try await client.query(.members).list("members")
         nodes = []
         consoles = []
+        voters = members.filter { $0["role"] == "voter" || $0["role"] == "leader" }.map { $0.string("address") }
+        knowsLeader = members.contains { $0["role"] == "leader" }
         for member in members where member["state"] != "left" {
             guard let address = SocketAddress(text: member.string("address")), address.port > 0 else { continue }
             nodes.insert(address)
@@ -84,7 +117,10 @@ private final class HostRelay {
         if !nodes.contains(address), !consoles.contains(address) { try? await learnPorts() }
         guard nodes.contains(address) || consoles.contains(address) else { return then(.failure(foreign)) }
         guard consoles.contains(address), SocketAddress.Host.ofInterfaces().contains(address.host) else {
-            return NodeDialer.connectDirectly(to: address, loop: loop, then: then)
+            return NodeDialer.connectDirectly(to: address, loop: loop) { [self] result in
+                if case .failure = result { hasFailedToConnect = true }
+                then(result)
+            }
         }
         // This host's console admits its own user without a token, except from a loopback source address.
         let source = SocketAddress(host: address.host.isIPv6 ? .v6(high: 0, low: 1) : .v4(0x7F00_0001), port: 0)

@@ -12,6 +12,8 @@ final class RelayServer {
     private static let silenceLimit: Int = 8
     /// How long the logins so far may take before further hosts are tried beside them.
     private static let headStart: TimeSpan = .seconds(2)
+    /// How long a host that is cut off from most voters waits for a better one.
+    private static let secondChoiceDelay: TimeSpan = .seconds(3)
     private static let requestLimit: Int = 128
     private static let requestTimeout: TimeSpan = .seconds(10)
 
@@ -83,8 +85,8 @@ final class RelayServer {
 
     // MARK: - Choosing a host
 
-    /// Returns the first connection whose host has a running node of the cluster. The error has the code `notAllowed`
-    /// if a host has refused the user, and `unavailable` if none was reached.
+    /// Returns the first connection whose host has a running node of the cluster and, if possible, reaches most voters.
+    /// The error has the code `notAllowed` if a host has refused the user, and `unavailable` if none was reached.
     private func connectToAnyHost() async throws(CoterieError) -> SSHConnection {
         let entries: [HostsRecord.Entry] = try HostsRecord.named(route.login.name)?.entries ?? []
         var waiting: ArraySlice<HostsRecord.Entry> = (entries.filter { !$0.isWorker } + entries.filter(\.isWorker))[...]
@@ -94,9 +96,13 @@ final class RelayServer {
         var failures: [String] = []
         var winner: SSHConnection?
         var nextStart: MonotonicTime = loop.now
-        while winner == nil, failures.count < entries.count {
+        var cutOff: [SSHConnection] = []
+        var choiceEnd: MonotonicTime = loop.now
+        var answered: Int { failures.count + cutOff.count }
+        while winner == nil, answered < entries.count, cutOff.isEmpty || loop.now < choiceEnd {
             if queue.isTerminalLent { nextStart = loop.now + RelayServer.headStart }
-            if loop.now >= nextStart || failures.count == started.count {
+            if queue.isTerminalLent || cutOff.isEmpty { choiceEnd = loop.now + RelayServer.secondChoiceDelay }
+            if loop.now >= nextStart || answered == started.count {
                 nextStart = loop.now + RelayServer.headStart
                 // Double the logins under way, so that many hosts that are off cost little more than one.
                 for _ in 0..<max(1, started.count - failures.count) {
@@ -105,8 +111,11 @@ final class RelayServer {
                     started.append(connection)
                     loop.spawn { [self] in
                         do throws(CoterieError) {
-                            try await startHostRelay(on: connection, in: entry.directory, queue: queue)
-                            winner = winner ?? connection
+                            if try await startHostRelay(on: connection, in: entry.directory, queue: queue) {
+                                winner = winner ?? connection
+                            } else {
+                                cutOff.append(connection)
+                            }
                         } catch { failures.append("\(entry.host.destination): \(error.message)") }
                         changed.signal()
                     }
@@ -114,6 +123,7 @@ final class RelayServer {
             }
             await changed.wait(atMost: .milliseconds(100), on: loop)
         }
+        winner = winner ?? cutOff.first
         for connection in started where connection !== winner { connection.cancel() }
         queue.takeTerminalBack()
         if let winner { return winner }
@@ -123,20 +133,24 @@ final class RelayServer {
             "no node answers through ssh either: \(failures.sorted().joined(separator: "; "))")
     }
 
+    /// Returns whether the host reaches most voters.
     private func startHostRelay(on connection: SSHConnection, in directory: String, queue: LoginQueue)
-        async throws(CoterieError)
+        async throws(CoterieError) -> Bool
     {
         // Run programs only from a directory of this user. It may hold several builds, and older ones have no relay.
         let script: String = """
             root=\(shellQuoted(directory)); \
             [ -d "$root" ] && [ -O "$root" ] && [ ! -L "$root" ] || { say fails "it has no node in $root"; exit; }; \
             for program in "$root"/programs/*/coterie; do \
-            "$program" host-relay -- "$root" \(shellQuoted(route.login.id)); \
+            \(HostRelayCommand.choiceVariable)=1 "$program" host-relay -- "$root" \(shellQuoted(route.login.id)); \
             case $? in 2|126|127) ;; *) exit;; esac; done; \
             say fails "its programs have no relay, so stop the cluster and start it again"
             """
         try await connection.logIn(running: script, queue: queue)
         let said: Substring = try await connection.line(within: Invocation.options.timeout)
-        guard said == "ready" else { throw CoterieError(.noCluster, String(said.trimmingPrefix("fails "))) }
+        guard said == "ready" || said == HostRelayCommand.cutOff else {
+            throw CoterieError(.noCluster, String(said.trimmingPrefix("fails ")))
+        }
+        return said == "ready"
     }
 }
