@@ -133,10 +133,11 @@ class Connections:
                     return connection
                 connection.close()
         parts = urlsplit(url)
-        # A node that has answered before is more likely behind a crowded link than frozen.
-        timeout = timeout if watch.traffic.has_answered else min(timeout, CONNECT_SECONDS)
         with _network(url), contextlib.ExitStack() as cleanup:
             connection = cleanup.enter_context(dial(self._ssh, parts, timeout, watch))
+            # A node that has answered before, or is behind the relay that other programs share, is more likely crowded than frozen.
+            if not watch.traffic.has_answered and connection.family != socket.AF_UNIX:
+                timeout = min(timeout, CONNECT_SECONDS)
             if parts.scheme == "https":
                 connection = secured = self._tls.wrap_socket(connection, server_hostname=parts.hostname, do_handshake_on_connect=False)
                 watch.call(cleanup.enter_context(secured), timeout, secured.do_handshake)
