@@ -60,7 +60,7 @@ COMMANDS = {
         "manifests": ("checks.manifests", "third-party manifests validate and run"),
         "api": ("checks/api.sh", "generated requests against /openapi.json"),
         "swift-client": ("checks/swift_client.sh", "a package that depends on Coterie by git URL"),
-        "mutants": ("checks/mutants.sh", "the simulator finds planted bugs"),
+        "mutants": ("checks.mutants", "the simulator finds planted bugs"),
     },
 }
 DEFAULTS = {"bench": "basic"}
