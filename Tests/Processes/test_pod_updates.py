@@ -228,9 +228,9 @@ def redis_cli(port, *words):
 
 
 @contextlib.contextmanager
-def blocked_client(programs, directory, words, seconds):
+def blocked_client(programs, directory, words, seconds, settings):
     """Yields an ambassador, and the replies to a client that waits in BLPOP through it."""
-    with subprocess.Popen(["redis-server", "--port", "7000", "--save", ""], stdout=subprocess.DEVNULL, cwd=directory) as server:
+    with subprocess.Popen(["redis-server", "--port", "7000", "--save", "", *settings], stdout=subprocess.DEVNULL, cwd=directory) as server:
         try:
             with Client(programs, directory).running("proxy", "ambassador", *words, "127.0.0.1:7000", "--listen", "127.0.0.1:7001") as proxy:
                 until("the ambassador answers", lambda: redis_cli(7001, "ping") == "PONG\n")
@@ -243,9 +243,10 @@ def blocked_client(programs, directory, words, seconds):
 
 
 @pytest.mark.parametrize("words", [("redis", "--master"), ("tcp", "--to")])
-@pytest.mark.parametrize(("seconds", "reply"), [(1, b"*-1\r\n"), long(0, b"")])
-def test_an_ambassador_finishes_the_commands_that_it_has_taken(programs, tmp_path, words, seconds, reply):
-    with blocked_client(programs, tmp_path, words, seconds) as (proxy, replies):
+@pytest.mark.parametrize(("seconds", "reply", "settings"), [(1, b"*-1\r\n", []), long(0, b"", []), long(0, b"", ["--rename-command", "COMMAND", ""])])
+def test_an_ambassador_finishes_the_commands_that_it_has_taken(programs, tmp_path, words, seconds, reply, settings):
+    """Without COMMAND, as just after its start, the Redis ambassador does not know which commands block."""
+    with blocked_client(programs, tmp_path, words, seconds, settings) as (proxy, replies):
         proxy.send_signal(signal.SIGTERM)
         assert replies.read() == reply
         assert proxy.wait(60) == 0

@@ -83,7 +83,7 @@ public final class RedisAmbassador: ProgressSource {
             last.contains { sessions[$0.key]?.slots.contains($0.value) == true }
         } closeIdle: { [unowned self] in
             ListenerHandover.close(listener.take())
-            each { $0.endBetweenCommands() }
+            each { $0.endBetweenCommands(isOverdue: last[$0.id].map($0.slots.contains) ?? false) }
             return sessions.count
         } then: { [unowned self] unfinished in
             if unfinished > 0 { report("ambassador: stopped with unfinished commands on \(unfinished) connections") }

@@ -228,6 +228,7 @@ final class RedisSession {
             slot.mayWrite = mayWrite
             slot.showsData = showsData
             slot.mayTakeLong = maySilenceMaster(arguments)
+            slot.isUnclassified = topology.table.learnt == 0
             append(slot, bytes, to: nil, isWhole: arguments.isWhole)
         case .blocking(let mayWrite):
             var slot = RedisSlot()
@@ -366,7 +367,8 @@ final class RedisSession {
 
     /// Takes no more commands, unless the client is within one or within a transaction. The ambassador repeats this call
     /// while it stops.
-    func endBetweenCommands() {
+    /// - Parameter isOverdue: whether a command from before the stop signal is still unanswered.
+    func endBetweenCommands(isOverdue: Bool) {
         switch mode {
         case .tunnel: return close()
         case .commands:
@@ -375,7 +377,9 @@ final class RedisSession {
         case .ending, .closed: break
         }
         // Redis ends a blocking command at a half-close. A full close would lose an element that it has just popped.
-        if let head = slots.first, head.isBarrier, case .plain = head.kind, head.firstByte == 0 {
+        if let head = slots.first, head.isBarrier || head.isUnclassified && isOverdue, case .plain = head.kind,
+            head.firstByte == 0
+        {
             master?.stream?.shutdown()
         }
     }

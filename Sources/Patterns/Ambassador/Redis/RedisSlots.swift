@@ -32,6 +32,8 @@ struct RedisSlot {
     var mayWrite = false
     /// The command may legitimately take long, so its reply has no deadline.
     var mayTakeLong: Bool = false
+    /// The command came before the master's list of commands, so it may be a blocking one.
+    var isUnclassified: Bool = false
     /// Reply bytes that the client has not got yet.
     fileprivate(set) var held: [UInt8] = []
     /// The first two bytes of the reply; 0 until they have come.
