@@ -15,7 +15,7 @@ AREAS = {
         "mutants": Step("scripts/check mutants", 600, needs=()),
     },
     "cluster": {
-        "chaos": Step("scripts/check chaos", 30),
+        "chaos": Step("scripts/check chaos", 30, runs_alone=True),
         "grace": Step("scripts/check grace", 20),
         "lasting-faults": Step("scripts/check lasting-faults", 60, needs=("programs", "previous"), runs_alone=True),
         "locks": Step("scripts/check locks --seed {seed}", 30),
