@@ -287,7 +287,7 @@ private struct Bench {
         #expect(bench.progress.failed == 1)
     }
 
-    @Test(arguments: [(nodes: 1, state: GatherState.running), (nodes: 2, state: .failed)])
+    @Test(arguments: [(UInt64(1), GatherState.running), (2, .failed)])
     func handingBackCountsOnceForEachVisitOfANode(nodes: UInt64, state: GatherState) {
         var bench = Bench(shards: 1) { $0.retries = 0 }
         for leaf in UInt64(1)...64 where bench.machine.state == .running {
