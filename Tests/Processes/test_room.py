@@ -63,6 +63,17 @@ def test_a_lack_of_room_names_the_absent_node_that_has_some(new_cluster):
         client.run("gather", "wait", job)
 
 
+@pytest.mark.long
+def test_a_lack_of_room_blames_no_node_that_was_not_asked(new_cluster):
+    """After two refusals, the third node alone cannot take two copies."""
+    with new_cluster(3, "--job-storage", "32MiB") as cluster:
+        client = cluster.client()
+        job = client.run("scatter", "--detach", "--copies", "3", "--index", "11", "--leaf", "head -c 2M /dev/urandom").strip()
+        client.run("gather", "wait", job)
+        refusal = client.attempt("scatter", "--index", "1", "--leaf", "true").stderr
+        assert "no room" in refusal and "bring back" not in refusal, refusal
+
+
 def test_one_large_node_keeps_what_two_small_ones_cannot(new_cluster):
     cluster = new_cluster()
     for node in cluster.nodes[1:]:

@@ -231,7 +231,8 @@ final class ContentCopies {
             } else if deservesRoom(job) {
                 for (id, _) in full { await askForRoom(wish, on: id, owner: job.owner) }
             }
-            throw noRoom(refusal, for: job, answered: holders + blob.holders + full.map(\.node))
+            let silent: [NodeID] = placed.failed.filter { $0.error.code != .tooLarge }.map(\.node)
+            throw noRoom(refusal, for: job, present: holders + all.filter { !silent.contains($0) })
         }
         let needed: Int = holders.count + copies
         let usable: Int = holders.count + nodes.count - placed.failed.count
@@ -245,10 +246,10 @@ final class ContentCopies {
                     + "a host that is often off should be a worker node: coterie join --worker")
     }
 
-    /// The nodes that have not answered may have the room, so the error names them too.
-    private func noRoom(_ refusal: CoterieError, for job: Job, answered: [NodeID]) -> CoterieError {
+    /// Nodes that are down or have not answered may have the room, so the error names them too.
+    private func noRoom(_ refusal: CoterieError, for job: Job, present: [NodeID]) -> CoterieError {
         let absent: [NodeView] = view.nodes.filter {
-            view.configured.contains($0.id) && !answered.contains($0.id) && view.stores[$0.id]?.keepsCopies != false
+            view.configured.contains($0.id) && !present.contains($0.id) && view.stores[$0.id]?.keepsCopies != false
         }
         let names: String = absent.map(\.name).sorted().prefix(3).joined(separator: ", ")
         let repair: [String] = absent.isEmpty ? [] : ["bring back \(names) (see coterie status)"]
