@@ -24,7 +24,7 @@ extension World {
     // MARK: - Clocks
 
     /// Suspends the machine and its clock, as when a virtual machine migrates to another host.
-    private func suspend(_ i: Int) {
+    func suspend(_ i: Int) {
         let end = now + .microseconds(Int64(200_000 + laterGenerator.next() % 3_000_000))
         note(24, UInt64(i), text: "suspend \(i) until \(end)")
         statistics.suspensions += 1

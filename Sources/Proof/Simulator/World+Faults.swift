@@ -23,7 +23,7 @@ extension World {
             .max { (hosts[$0].core?.raft?.term ?? 0) < (hosts[$1].core?.raft?.term ?? 0) }
     }
 
-    private func isolate(_ host: Int) {
+    func isolate(_ host: Int) {
         sides = hosts.indices.map { $0 == host ? 1 : 0 }
         networkChanged()
     }
@@ -52,6 +52,7 @@ extension World {
     func inject() throws {
         if settings.hasShortOutages { return cutOffSingletonPod() }
         if settings.hasLongOutages { return cutOffRunningShard() }
+        if settings.provokesStaleReads { return provokeStaleRead() }
         if settings.wallClockSteps { stepWallClock(laterGenerator.chance(0.5) ? leader : nil) }
         if laterGenerator.chance(0.25), deceive() { return }
         let i = Int(generator.next() % UInt64(hosts.count))

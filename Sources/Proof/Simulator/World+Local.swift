@@ -73,16 +73,19 @@ extension World {
         guard connect(client), let connection = client.connection, client.active < 4 else { return }
         switch client.generator.next() % 8 {
         case 0, 1: put(client, count: 1) { _ in }
-        case 2:
-            let id = nextOperation
-            nextOperation += 1
-            client.active += 1
-            localCalls[id] = LocalCall(
-                client: client.index, host: connection.host, life: connection.life, seenIndex: oracle.committedIndex
-            ) { _ in }
-            feed(connection.host, .localRead(id))
+        case 2: readLocally(client, on: connection.host)
         default: reserveOnce(client, isDraining: false) { _ in }
         }
+    }
+
+    func readLocally(_ client: SimulatedClient, on host: Int) {
+        let id = nextOperation
+        nextOperation += 1
+        client.active += 1
+        localCalls[id] = LocalCall(
+            client: client.index, host: host, life: hosts[host].life, seenIndex: oracle.committedIndex
+        ) { _ in }
+        feed(host, .localRead(id))
     }
 
     func endLocal(_ id: UInt64, _ ending: Ending) throws {

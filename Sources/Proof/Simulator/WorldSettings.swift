@@ -29,6 +29,8 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     public var hasLongOutages: Bool = false
     /// If true, every fault cuts off a node that runs a singleton pod, and ends before the pod's lease does.
     public var hasShortOutages: Bool = false
+    /// If true, every fault leaves a leader with outdated state, and reads from it.
+    public var provokesStaleReads: Bool = false
     /// If true, an operator cordons nodes and moves their job data away, and the last of four nodes is a worker node,
     /// which never votes. Unless ``isHealthy`` is set, one node also lacks the program that the jobs run.
     public var hasPlannedChanges: Bool = false

@@ -23,6 +23,8 @@ public enum WorldTheme: String, Sendable, CaseIterable {
     case damagedLogs = "damaged-logs"
     /// Wall clocks that step in both directions, while leaders change.
     case clockSteps = "clock-steps"
+    /// Reads from leaders that are deposed or just elected: see `World+StaleReads.swift`.
+    case staleReads = "stale-reads"
     /// Scatter jobs, whose roots and leaves are replaced and whose data is lost and repaired: see `Scatter/World+Scatter.swift`.
     case scatter
     /// Scatter jobs that reuse results and build on each other, under the same faults: see `Scatter/World+Chains.swift`.
@@ -69,6 +71,13 @@ extension WorldSettings {
             (damage, crashes, partitions, pauses, diskFaults) = (.withinBudget, true, true, false, false)
             (loss, faultPause, snapshotEntries) = (0, .milliseconds(1_500), 50_000)
         case .clockSteps: (wallClockSteps, partitions, nodes) = (true, true, max(nodes, 3))
+        case .staleReads:
+            self = .quiet(seed: seed)
+            // Of three voters, a leader makes reads wait for its whole log: see `Raft+EarlyCommit.swift`.
+            if seed % 4 != 3 { (nodes, expect, founders) = (5, 5, 5) }
+            (provokesStaleReads, clients, chaos, faultPause) = (true, 4, .seconds(8), .seconds(2))
+            // A round of heartbeats then ends before a new leader's first entry is committed.
+            syncTime = .milliseconds(10)
         case .scatter: submitScatterJobs(seed)
         case .chains: chainScatterJobs(seed)
         case .lasting: keepFaults(seed)

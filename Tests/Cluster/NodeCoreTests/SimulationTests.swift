@@ -246,6 +246,11 @@ import Testing
         #expect(total.leaders > 6 && total.reservations > 6, "\(total)")
     }
 
+    @Test func deposedAndNewLeadersServeNoStaleReads() {
+        let total = statistics(of: .staleReads, 0..<4)
+        #expect(total.suspensions > 2 && total.crashes > 10 && total.localAnswers > 10, "\(total)")
+    }
+
     @Test func wallClocksMayStepInBothDirections() {
         let total = statistics(of: .clockSteps, 0..<4)
         #expect(total.wallClockSteps > 20 && total.leaders > 4 && total.reservations > 20, "\(total)")
