@@ -173,10 +173,12 @@ public struct Journal: Sendable {
         case .absent, .damaged: hardStateFile = HardStateFile.unusable(options.identity)
         }
         if let last = loaded.segments.last, let tail = loaded.tail, !isDamaged {
+            // Only the zeros after its last batch show that a shortened segment lost nothing, so they must stay.
+            let bytes: Int = loaded.isTailCutShort ? tail.usedBytes : last.bytes
             active = ActiveSegment(
                 file: try disk.open(last.name, .readWrite), serial: last.serial,
                 seed: RecordFormat.seed(serial: last.serial),
-                bytes: last.bytes, offset: tail.usedBytes, batches: tail.batches, dirtyThrough: tail.usedBytes)
+                bytes: bytes, offset: tail.usedBytes, batches: tail.batches, dirtyThrough: tail.usedBytes)
         }
     }
 

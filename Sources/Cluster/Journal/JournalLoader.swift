@@ -18,6 +18,8 @@ struct LoadedJournal {
     var spares: [String] = []
     /// The scan of the last segment. Nil if there are no segments.
     var tail: SegmentScan?
+    /// Whether the last segment may be shorter than when it was created.
+    var isTailCutShort: Bool = false
     var hardState: HardStateFile.Contents
     var torn: TornTail?
     var record = RecoveryRecord.Contents.absent
@@ -161,6 +163,7 @@ struct LoadedJournal {
         report.segments.append(entry)
         segments.append(SegmentInfo(serial: serial, name: name, bytes: bytes.count, maxIndex: maxIndex))
         tail = scan
+        isTailCutShort = isCutShort
     }
 
     /// Compares the log with the newest stored snapshot and decides the outcome. If `needsReset` is true, the snapshot

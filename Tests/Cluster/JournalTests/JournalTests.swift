@@ -104,6 +104,29 @@ import Testing
         #expect(recovered.log.base.index < 396)
     }
 
+    @Test(arguments: [false, true])
+    func harmlessDamageStaysHarmlessWhenTheLogGrows(losesHeader: Bool) throws {
+        // Some of these sizes would fill the segment to its end.
+        for bytes in stride(from: 2_800, to: 3_400, by: 8) {
+            let disk = SimulatedDisk()
+            var (journal, recovered) = try openJournal(disk)
+            try journal.write([append(1...1)])
+            journal.close()
+            let name = try #require(try segmentNames(disk).first)
+            if losesHeader {
+                disk.corrupt(name, at: 20)
+            } else {
+                disk.place(name, try #require(disk.contents(name)).dropLast(200))
+            }
+            (journal, recovered) = try openJournal(disk, snapshot: snapshot(at: 1))
+            try #require(recovered.outcome == .clean)
+            try journal.write([append(2...2, bytes: bytes)])
+            (_, recovered) = try openJournal(disk.copy(), snapshot: snapshot(at: 1))
+            #expect(recovered.outcome == .clean, "\(bytes)")
+            #expect(recovered.log.entries.last == entry(2, bytes: bytes))
+        }
+    }
+
     @Test func recordsOfAnEarlierUseOfTheFileAreNotRecordsOfThisOne() throws {
         // New segments are zeroed. If bytes of an old segment were left in one all the same, its records would not
         // parse there.
