@@ -217,8 +217,10 @@ def run(job, project, scratch, environment):
         results = stream(job, [part[0] for part in parts], lambda stdin: execute(job.leaf, stdin, [], {}, prepared, paths_below(prepared)))
     else:
         results = (run_shard(number, *part) for number, part in enumerate(parts))
-    for result, key in zip(results, cache_keys(job, parts, project, shipped), strict=True):
+    result_files = {}
+    for number, (result, key) in enumerate(zip(results, cache_keys(job, parts, project, shipped), strict=True)):
         if isinstance(result, bytes):
+            result_files[f"{number:06}"] = result
             reference.results.append(result)
             reference.keys.append(key)
         else:
@@ -229,8 +231,8 @@ def run(job, project, scratch, environment):
     output = join(reference.results, job.result_header)
     if "merge" in options:
         (results := scratch / "results").mkdir()
-        for number, result in enumerate(reference.results if options.get("mergeFiles") else []):
-            (results / f"{number:06}").write_bytes(result)
+        for name, result in result_files.items() if options.get("mergeFiles") else []:
+            (results / name).write_bytes(result)
         output = execute(options["merge"], output, [], {"COTERIE_RESULTS": str(results)}, project, shipped) if has_succeeded else b""
     reference.outcome = Outcome("succeeded" if has_succeeded else "failed", output, files)
     reference.outcome.exit_code = exit_code(job, reference)

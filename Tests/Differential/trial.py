@@ -155,6 +155,9 @@ class Trial:
             # The cuts decide whether the job must fail, and the manual leaves them open.
             return None
         self.ambiguity = judge.ambiguity(job, self.fault, decompresses, expected)
+        # The judge accepts the messages of one ambiguity only.
+        if self.fault == "full disk" and judge.ambiguity(job, "none", decompresses, expected):
+            return None
         has_work = expected.results or self.fault not in generator.NODE_FAULTS and not self.oddity and self.plan.shape == "small"
         return (job, project, expected) if has_work and bool(self.ambiguity) == bool(self.oddity) else None
 
