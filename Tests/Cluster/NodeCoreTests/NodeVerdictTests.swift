@@ -34,6 +34,13 @@ import Testing
         #expect(verdict(cut: [(2, 1)]) { $0[2].ailment = .diskFailed }.unfit == [Trio.id(2): .disk(.diskFailed)])
     }
 
+    @Test(arguments: [3, 5]) func aLeaderThatReachesNoMajorityMakesWayWhoeverIsBlamed(voters: Int) {
+        let result = verdict(of: voters, cut: [(0, 1), (1, 0), (0, 2), (2, 0)]) {
+            $0[0].findings.append(PeerFinding(peer: Trio.id(2).short, kind: .stalled))
+        }
+        #expect(result.isLeaderIsolated == (voters == 3))
+    }
+
     @Test func linksNeverCostTheMajority() {
         var generator = SeededGenerator(seed: 1)
         for _ in 0..<300 {

@@ -241,6 +241,12 @@ import Testing
         #expect(total.givenUpNodes >= 9 && total.committedShards > 0, "\(total)")
     }
 
+    /// A node without streams is elected through datagrams, and reports a healthy voter as stalled.
+    @Test func aLeaderWithoutStreamsMakesWay() throws {
+        let seed: UInt64 = 457_765_168
+        try World(seed: seed, settings: WorldSettings(seed: seed, theme: .lasting)).run()
+    }
+
     @Test func slowDisksStillElectLeaders() {
         let total = statistics(of: .slowDisks, 0..<6)
         #expect(total.leaders > 6 && total.reservations > 6, "\(total)")

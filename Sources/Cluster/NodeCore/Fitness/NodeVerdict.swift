@@ -44,7 +44,7 @@ struct NodeVerdict: Equatable, Sendable {
     private(set) var narrowLinks: [Link] = []
     /// The voter with the fewest bad links, if it has fewer than the leader.
     private(set) var betterLeader: NodeID?
-    /// Whether the leader is unfit for several bad links, and must make way even if no handover gets through.
+    /// Whether the leader cannot work for several bad links, and must make way even if no handover gets through.
     private(set) var isLeaderIsolated: Bool = false
 
     init() {}
@@ -69,8 +69,10 @@ struct NodeVerdict: Equatable, Sendable {
         }
         guard let leader else { return }
         betterLeader = successor(of: leader, among: reports)
-        isLeaderIsolated =
-            betterLeader != nil && unfit[leader] == .link && NodeVerdict.partners(badLinks)[leader]?.count ?? 0 > 1
+        // A leader escapes blame if it has already reported the nodes behind its bad links as stalled.
+        let cutOff: Set<NodeID> = NodeVerdict.partners(badLinks)[leader] ?? []
+        let reachesMajority: Bool = reports.count { $0.isVoter && !cutOff.contains($0.id) } * 2 > voterCount
+        isLeaderIsolated = betterLeader != nil && cutOff.count > 1 && (unfit[leader] == .link || !reachesMajority)
     }
 
     func hasBadLink(between a: NodeID, and b: NodeID) -> Bool {
