@@ -61,6 +61,7 @@ extension NodeCore {
             case .restoreSnapshot(let metadata):
                 applyBacklog()
                 restore(metadata)
+                serveReads()
             case .recovered(let through):
                 let why = "the damaged journal is whole again through entry \(through.index): this node votes again"
                 effects.append(.log(.info, why))

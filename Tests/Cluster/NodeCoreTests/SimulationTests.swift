@@ -247,6 +247,12 @@ import Testing
         try World(seed: seed, settings: WorldSettings(seed: seed, theme: .lasting)).run()
     }
 
+    /// A follower with a confirmed read catches up by a snapshot, and no entry follows.
+    @Test func aSnapshotEndsTheWaitOfReads() throws {
+        let seed: UInt64 = 457_765_346
+        try World(seed: seed, settings: WorldSettings(seed: seed, theme: .lasting)).run()
+    }
+
     @Test func slowDisksStillElectLeaders() {
         let total = statistics(of: .slowDisks, 0..<6)
         #expect(total.leaders > 6 && total.reservations > 6, "\(total)")
