@@ -2,10 +2,12 @@
 
 import fcntl
 import os
+import shutil
 import subprocess
 import time
 from pathlib import Path
 
+import cloudpickle
 import pytest
 from clusters import TIMEOUT, LocalCluster, write
 from test_process_pool import compare
@@ -197,3 +199,17 @@ def test_a_timeout_kills_a_program_in_another_session(tmp_path: Path) -> None:
     calls = batch(lambda: start(["sleep", "60"])), batch(lambda: time.sleep(3600), call_timeout=0.1)
     replies = run(tmp_path, *calls, batch(lambda: start(["true"]), call_timeout=15))
     assert list(map(values, replies)) == [[None], ["TIMED_OUT"], [None]]
+
+
+@pytest.mark.parametrize("target", ["vendor", "."])
+def test_the_clients_own_state_is_not_the_users(target: str, local: LocalCluster, tmp_path: Path) -> None:
+    # This is the layout of `pip install --target`. A warning on stderr fails the script.
+    for package in (coterie, cloudpickle):
+        shutil.copytree(package.__path__[0], tmp_path / target / package.__name__)
+    script = """
+        import coterie
+        with coterie.Executor(1) as pool:
+            for _ in range(2):
+                print(sum(pool.map(lambda n: n * n, range(100))))
+    """
+    assert local.script(tmp_path, script, tmp_path / target) == "328350\n" * 2

@@ -18,8 +18,8 @@ from urllib.parse import unquote, urlsplit
 
 from .._protocol import Platform
 
-#: Every job ships these modules, so they count as part of no distribution.
-_ALWAYS_SHIPPED = {"coterie", "cloudpickle"}
+#: Every job ships these modules, so they count neither as part of a distribution nor as the user's.
+ALWAYS_SHIPPED = {"coterie", "cloudpickle"}
 _COMPILED = re.compile(r"\.(so(\.\d+)*|pyd|dylib|dll)$")
 _REQUIREMENT = re.compile(r"\s*(?P<name>[\w.-]+)\s*(\[(?P<extras>[^\]]*)\])?")
 _EXTRA = re.compile(r"""\bextra\s*==\s*["']([^"']+)""")
@@ -130,7 +130,7 @@ def _read(info: Path) -> Distribution:
         modules = set(re.findall(r"^(\w+)(?:/|\.py,|(?:\.[\w-]+)?\.(?:so|pyd),)", record, re.MULTILINE))
     else:
         modules = set(_text(info / "top_level.txt").split() or [name])
-    modules -= {"__pycache__", *_ALWAYS_SHIPPED, *sys.stdlib_module_names}
+    modules -= {"__pycache__", *ALWAYS_SHIPPED, *sys.stdlib_module_names}
     return Distribution(info, normalized(name), version, tuple(sorted(filter(str.isidentifier, modules))))
 
 

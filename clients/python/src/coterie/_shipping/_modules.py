@@ -17,6 +17,7 @@ from pathlib import Path
 
 from .._errors import JobWarning, VersionWarning, log
 from .._files._archive import Content, Stamp, is_key, stamp
+from .._files._distributions import ALWAYS_SHIPPED
 from .._protocol import Change
 from .._replies._outcomes import show_notes
 from .._state._settings import find_settings
@@ -105,7 +106,7 @@ def _is_own(path: Path) -> bool:
 
 def _own_places(name: str, spec: ModuleSpec | None) -> list[Path]:
     """Where a top-level module comes from, if it is the user's."""
-    if spec is None or spec.name != name or name in sys.stdlib_module_names:
+    if spec is None or spec.name != name or name in sys.stdlib_module_names or name in ALWAYS_SHIPPED:
         return []
     places = spec.submodule_search_locations or ([spec.origin] if spec.has_location and spec.origin else [])
     return [path for path in (Path(place).absolute() for place in places) if _is_own(path)]
@@ -124,7 +125,7 @@ def _beside_main(directory: Path) -> dict[str, list[Path]]:
     return {
         path.stem: [path]
         for path in sorted(directory.iterdir())
-        if path.stem.isidentifier() and os.path.isfile(path if path.suffix == ".py" else path / "__init__.py")
+        if path.stem.isidentifier() and path.stem not in ALWAYS_SHIPPED and os.path.isfile(path if path.suffix == ".py" else path / "__init__.py")
     }
 
 
@@ -224,7 +225,7 @@ class OwnModules:
 
     def _find_places(self) -> None:
         for name, module in sys.modules.copy().items():
-            if "." in name or name in ("__main__", "coterie"):
+            if "." in name or name == "__main__":
                 continue
             # Reading the spec from the dictionary runs no `__getattr__` of a lazy module.
             if (spec := getattr(module, "__dict__", {}).get("__spec__")) is not self._specs.get(name):
