@@ -17,7 +17,7 @@ extension World {
         schedule(at: end + .milliseconds(50), .later { [weak self] in self?.heal() })
     }
 
-    /// The commit index is not stored, so the next leader begins far behind.
+    /// The stored commit index may lag, so the next leader can begin behind.
     private func readAfterRestart() {
         for host in hosts.indices {
             crash(host, powered: true)
