@@ -15,6 +15,9 @@ from cluster import REPOSITORY, TIMEOUT, Failure, program_directory, run_script
 PATH = ["cf94399", "f179d1b", "998d45ee", "7b2c6727", "ce0d12e9"]
 PREVIOUS = PATH[-1]
 BUILD_TIMEOUT = 2 * 3600
+#: The debug configuration of those releases optimises their largest modules, and compiles file by file.
+QUICK_BUILD = [str(REPOSITORY / "scripts/lib/swift-build"), "-c", "release", "-Xswiftc", "-Onone", "-debug-info-format", "none"]
+PRODUCTS = ["coterie", "coterie-console", "coterie-init", "coterie-unpack"]
 
 
 def export(commit: str) -> Path:
@@ -36,14 +39,15 @@ def export(commit: str) -> Path:
 def programs(commit: str) -> Path:
     """Builds a commit, and returns the directory of its programs.
 
-    The previous release is the baseline of benchmarks, so it is built as it was shipped. For others a debug build does, which is quicker.
+    The previous release is the baseline of benchmarks, so it is built as it was shipped. Others are not optimised, which is quicker.
     """
     sources = export(commit)
-    command, mode = (["scripts/build-release"], "release") if sources.name.startswith(PREVIOUS) else (["swift", "build"], "debug")
+    commands = [["scripts/build-release"]] if sources.name.startswith(PREVIOUS) else [[*QUICK_BUILD, "--product", name] for name in PRODUCTS]
     # The export has no repository of its own, so git would name the commit of the working tree.
     environment = {**os.environ, "COTERIE_COMMIT": sources.name[:12]}
-    subprocess.run(command, cwd=sources, env=environment, stdout=sys.stderr, check=True, timeout=BUILD_TIMEOUT)
-    return program_directory(str(sources / ".build" / mode))
+    for command in commands:
+        subprocess.run(command, cwd=sources, env=environment, stdout=sys.stderr, check=True, timeout=BUILD_TIMEOUT)
+    return program_directory(str(sources / ".build/release"))
 
 
 if __name__ == "__main__":
