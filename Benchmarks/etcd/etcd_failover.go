@@ -150,6 +150,8 @@ func main() {
 		s := append([]time.Time{}, oks...)
 		mu.Unlock()
 		sort.Slice(s, func(a, b int) bool { return s[a].Before(s[b]) })
+		// A stall that outlasts the trial counts until its end, so its gap is a lower bound.
+		s = append(s, time.Now())
 		var best time.Duration
 		var bi int
 		for i := 1; i < len(s); i++ {
@@ -164,7 +166,7 @@ func main() {
 		_ = bi
 		leader()
 		res = append(res, best.Seconds()*1e3)
-		fmt.Printf("trial %d killed n%d gap=%.0fms terms+%d oks=%d\n", t, l, best.Seconds()*1e3, term-t0, len(s))
+		fmt.Printf("trial %d killed n%d gap=%.0fms terms+%d oks=%d\n", t, l, best.Seconds()*1e3, term-t0, len(s)-1)
 		if *sig == "kill" {
 			cmds[l].Wait()
 			cmds[l] = start(l)
