@@ -125,7 +125,9 @@ def _beside_main(directory: Path) -> dict[str, list[Path]]:
     return {
         path.stem: [path]
         for path in sorted(directory.iterdir())
-        if path.stem.isidentifier() and path.stem not in ALWAYS_SHIPPED and os.path.isfile(path if path.suffix == ".py" else path / "__init__.py")
+        if path.stem.isidentifier()
+        and path.stem not in ALWAYS_SHIPPED
+        and os.path.isfile(path if path.suffix == ".py" else path / "__init__.py")
     }
 
 
