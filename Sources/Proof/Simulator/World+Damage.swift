@@ -56,7 +56,7 @@ extension World {
     /// May damage the disk of a node that was just killed.
     func maybeDamage(_ i: Int) throws {
         guard settings.damage != .none, !hosts[i].isUp, chance(0.7) else { return }
-        for _ in 0..<1 + generator.next() % 3 { try damage(i) }
+        try damage(i, times: 1 + generator.next() % 3)
     }
 
     /// Sets up the most dangerous moment for a damaged log. The leader commits entries while a minority is cut off.
@@ -78,7 +78,7 @@ extension World {
             .later { [weak self] in
                 guard let self, !self.isPeaceful else { return }
                 self.crash(leader, powered: self.chance(0.5))
-                for _ in 0..<3 { try self.damage(leader) }
+                try self.damage(leader, times: 3)
                 self.sides = self.hosts.indices.map { $0 == leader || laggards.contains($0) ? 0 : 1 }
                 self.networkChanged()
                 self.schedule(after: self.random(5_000..<50_000), .start(leader))
@@ -91,10 +91,16 @@ extension World {
         crash(i, powered: chance(0.5))
         schedule(after: random(10_000..<800_000), .start(i))
         if chance(0.3), budget(for: i).mayWipe { return wipe(i) }
-        for _ in 0..<1 + generator.next() % 3 { try damage(i) }
+        try damage(i, times: 1 + generator.next() % 3)
     }
 
-    private func damage(_ i: Int) throws {
+    /// Each damage is judged by what the disk held before the first. A floor in between may be an overestimate.
+    private func damage(_ i: Int, times: UInt64) throws {
+        var owedAtFirst: LogPosition?
+        for _ in 0..<times { try damage(i, owedAtFirst: &owedAtFirst) }
+    }
+
+    private func damage(_ i: Int, owedAtFirst: inout LogPosition?) throws {
         let host = hosts[i]
         let budget = budget(for: i)
         guard budget.mayDamage, !host.isUp else { return }
@@ -117,7 +123,8 @@ extension World {
         let unwritten = DiskDamage.spoil(target, using: &generator)
         let found = try verify(host)
         let isTermLost = found.recovery?.isTermLost ?? false
-        let owed = max(was.recovery?.floor ?? .zero, end)
+        let owed = owedAtFirst ?? max(was.recovery?.floor ?? .zero, end)
+        owedAtFirst = owed
         let isCovered =
             try endOfLog(host) == end && found.recovery == was.recovery
             || found.recovery.map { $0.floor >= owed || $0.isTermLost && !$0.isFloorKnown } ?? false

@@ -235,6 +235,10 @@ import Testing
         #expect(total.recoveries > 0, "\(total)")
     }
 
+    @Test func furtherDamageMayRevealTheEndOfALog() {
+        #expect(statistics(of: .damagedLogs, 31..<32).damages >= 3)
+    }
+
     /// Each kind of lasting fault once. The soak tries each with every kind of work.
     @Test func aLastingFaultCostsAtMostOneNode() {
         let total = statistics(of: .lasting, 0..<13)
