@@ -129,7 +129,7 @@ extension NodeCore {
         } else {
             _ = state.apply(payload, index: entry.index, withReplies: false)
         }
-        realClock.applied(state.queues, isLeader: raft?.isLeader ?? false, now: now)
+        followRealTime(term: entry.term)
         if state.level > level { effects.append(.log(.info, "the cluster runs feature level \(state.level)")) }
         wakeWaiters()
     }

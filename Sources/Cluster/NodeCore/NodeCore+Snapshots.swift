@@ -53,7 +53,7 @@ extension NodeCore {
         state = installed.state
         snapshots.stateBytes = state.queues.memoryBytes
         state.appliedIndex = metadata.index
-        realClock.applied(state.queues, isLeader: false, now: now)
+        followRealTime(term: metadata.term)
         // Forget the recorded term leaders, because they come from entries that the restored state replaces.
         termLeaders = TermLeaders()
         changes.topics.formUnion(ChangeTopic.allCases)

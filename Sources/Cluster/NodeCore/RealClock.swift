@@ -20,6 +20,8 @@ struct RealClock: Sendable {
 
     /// The monotonic clocks of two hosts are assumed to drift apart by less than 1/`drift` of the elapsed time.
     private static let drift: UInt64 = 5_000
+    /// A difference of at most so many milliseconds is not worth a message or a log entry.
+    private static let tolerance: UInt64 = 20
 
     /// A lower bound of real time, from the stamp of an applied entry: an entry is always applied after it was stamped.
     private var known: Reading?
@@ -30,6 +32,8 @@ struct RealClock: Sendable {
     private var wall: Reading?
     /// The real time of the replicated state when an entry was last applied.
     private var lastStamp: UInt64 = 0
+    /// The last term whose stamps made this node ask the leader for its time.
+    private var askedTerm: UInt64 = 0
 
     init(_ queues: QueueMachine, now: MonotonicTime) {
         if queues.realTime > 0 { known = Reading(milliseconds: queues.realTime, at: now) }
@@ -82,12 +86,30 @@ struct RealClock: Sendable {
         mark = Reading(milliseconds: time, at: now)
     }
 
+    /// Whether to ask the leader for its time, because the last stamp is behind this node's count. The stamp may only
+    /// have arrived late, or a restarted leader has counted too little downtime. Returns true at most once for a term.
+    mutating func asksLeader(_ queues: QueueMachine, term: UInt64, now: MonotonicTime) -> Bool {
+        guard term > askedTerm, let known, known.value(now) > queues.realTime + RealClock.tolerance else {
+            return false
+        }
+        askedTerm = term
+        return true
+    }
+
+    /// Gives up any lead over the leader, which would end delays early once this node leads. The leader read its time
+    /// after `askedAt`, so even a slow answer is an upper bound.
+    mutating func limit(toLeader milliseconds: UInt64, askedAt: MonotonicTime, now: MonotonicTime) {
+        guard askedAt <= now, let own = known?.value(now), milliseconds < own else { return }
+        let bound: UInt64 = Reading(milliseconds: milliseconds, at: askedAt).value(now)
+        if own > bound + RealClock.tolerance { known = Reading(milliseconds: bound, at: now) }
+    }
+
     /// Whether the replicated state needs a fresh stamp. The state remembers real time, log time and the wall clock of
     /// the last entry, and assumes that they advance together. This returns true if they have not, as after a period
     /// without a leader or a jump of the wall clock.
     func disagrees(with queues: QueueMachine, logTime: UInt64, now: MonotonicTime) -> Bool {
         let passed = time(queues, now: now) - queues.realTime
-        if queues.logTime + passed > max(logTime, queues.logTime) + 20 { return true }
+        if queues.logTime + passed > max(logTime, queues.logTime) + RealClock.tolerance { return true }
         return wall.map { RealClock.distance(queues.wallTime + passed, $0.value(now)) > 1_000 } ?? false
     }
 

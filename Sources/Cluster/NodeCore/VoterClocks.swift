@@ -1,10 +1,7 @@
 // The wall clock by which a leader starts CronJobs and measures the cluster's downtime: its own, unless that differs
 // from the median of the voters' clocks. Readings of other clocks advance with the monotonic clock, so a step of the own
 // wall clock shows at once.
-import Membership
 import Model
-import Protocol
-import Wire
 
 struct VoterClocks: Sendable {
     /// Clocks agree if they differ by at most so many milliseconds.
@@ -93,45 +90,5 @@ struct VoterClocks: Sendable {
 
     private static func time(_ lead: Int64, now: MonotonicTime) -> UInt64 {
         UInt64(clamping: lead + (now - .zero).milliseconds)
-    }
-}
-
-extension NodeCore {
-    /// By how many seconds this host's wall clock is ahead of the one that the voters agree on.
-    public var wallClockError: Int64 { clocks.error(now: now) }
-
-    mutating func compareClocks() {
-        let voters: [NodeID] = raft?.isVoter == true ? raft?.configuration.voters.filter { $0 != options.id } ?? [] : []
-        let answering: [NodeID] = voters.filter { id in
-            // A node that has just started may lead before gossip has told it of every voter.
-            guard let member = membership.member(id) else { return true }
-            return member.state.isPresent
-                && GossipMeta(decoding: member.meta)?.level ?? 0 >= FeatureLevel.clockComparison
-        }
-        for id in clocks.review(voters: voters, answering: answering, isLeader: raft?.isLeader == true, now: now) {
-            send(.clockAsk, [now.nanoseconds], to: id)
-        }
-        if let time = clocks.time(now: now) { realClock.setWall(time, now: now) }
-        // Small changes are not gossiped, because every reading differs a little.
-        let error: Int64 = clocks.error(now: now)
-        if abs(error - health.clockError) > 1 + abs(error) / 100 { health.clockError = error }
-    }
-
-    mutating func receiveClock(_ kind: FrameKind, _ payload: [UInt8], from: NodeID) throws(WireError) {
-        var reader = ByteReader(payload)
-        let askedAt: UInt64 = try reader.u64()
-        if kind == .clock {
-            clocks.read(try reader.u64(), of: from, askedAt: MonotonicTime(nanoseconds: askedAt), now: now)
-            compareClocks()
-        } else if let time = clocks.ownTime(now: now) {
-            send(.clock, [askedAt, time], to: from)
-        }
-    }
-
-    private mutating func send(_ kind: FrameKind, _ numbers: [UInt64], to id: NodeID) {
-        guard let address = membership.address(of: id) else { return }
-        var writer = ByteWriter()
-        for number in numbers { writer.u64(number) }
-        effects.append(.peerFrame(kind, writer.bytes, to: id, address: address))
     }
 }

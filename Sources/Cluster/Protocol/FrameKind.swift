@@ -50,7 +50,7 @@ public enum FrameKind: UInt8, Sendable, CaseIterable {
     /// releases ignore both frames.
     case traceAsk = 56
     case trace = 57
-    /// One voter asks another for its wall clock, see `VoterClocks`.
+    /// One node asks another for its clocks, see `VoterClocks` and `RealClock`.
     case clockAsk = 58
     case clock = 59
 }

@@ -102,6 +102,11 @@ import Testing
         try World(seed: 55, settings: WorldSettings(seed: 55, theme: .fullQueues)).run()
     }
 
+    /// The same after a restart of the leader alone.
+    @Test func aDelaySurvivesTheSuccessorOfARestartedLeader() throws {
+        try World(seed: 94, settings: WorldSettings(seed: 94, theme: .damagedLogs)).run()
+    }
+
     /// The founder's disk failed before it held the first entry, so another node founds the cluster.
     @Test func aFoundingThatNeverReachedTheDiskIsNone() throws {
         try World(seed: 201_364, settings: .short(seed: 201_364)).run()
