@@ -42,6 +42,10 @@ extension World {
         options.deadVoterGrace = settings.deadVoterGrace
         options.promotionDelay = .milliseconds(Int64(200 + generator.next() % 1_000))
         options.raft.maxAppendEntries = [1, 3, 64, 4_096][Int(generator.next() % 4)]
+        // With one or two entries for each slow sync, the clients' retries alone would outrun the followers for ever.
+        if settings.syncTime >= .milliseconds(100) {
+            options.raft.maxAppendEntries = max(options.raft.maxAppendEntries, 64)
+        }
         options.raft.maxInflightMessages = [1, 2, 32, 256][Int(generator.next() % 4)]
         options.raft.trailingEntries = [0, 5, 50][Int(generator.next() % 3)]
         options.raft.snapshotRetry = .milliseconds(300)

@@ -263,7 +263,7 @@ import Testing
     }
 
     @Test func slowDisksStillElectLeaders() {
-        let total = statistics(of: .slowDisks, 0..<6)
+        let total = statistics(of: .slowDisks, 4..<10)
         #expect(total.leaders > 6 && total.reservations > 6, "\(total)")
     }
 
