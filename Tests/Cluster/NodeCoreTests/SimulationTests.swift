@@ -241,7 +241,7 @@ import Testing
     }
 
     @Test func furtherDamageMayRevealTheEndOfALog() {
-        #expect(statistics(of: .damagedLogs, 31..<32).damages >= 3)
+        #expect(statistics(of: .damagedLogs, 499..<500).damages >= 3)
     }
 
     /// Each kind of lasting fault once. The soak tries each with every kind of work.
