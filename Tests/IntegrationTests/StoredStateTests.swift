@@ -8,7 +8,7 @@ extension Integration {
     @Suite(.enabled(if: Programs.canRunPods, "pods need root")) struct StoredState {
         /// The feature level of each release.
         private static let levels = [
-            "3777284": 0, "cf94399": 1, "f179d1b": 2, "998d45ee": 3, "7b2c6727": 4, "ce0d12e9": 5,
+            "3777284": 0, "cf94399": 1, "f179d1b": 2, "998d45ee": 3, "7b2c6727": 4, "ce0d12e9": 5, "7e7d89d6": 6,
         ]
         private static let releases = levels.keys.sorted()
 
@@ -23,8 +23,10 @@ extension Integration {
             }
         }
 
-        private func expectRecordedAnswers(_ node: ReleaseFixture, of release: String) async throws {
-            let text = try String(contentsOfFile: "\(ReleaseFixture.releases)/\(release)/answers.json", encoding: .utf8)
+        private func expectRecordedAnswers(_ node: ReleaseFixture, of release: String, in file: String = "answers")
+            async throws
+        {
+            let text = try String(contentsOfFile: "\(ReleaseFixture.releases)/\(release)/\(file).json", encoding: .utf8)
             for answer in try #require(try JSONValue(parsing: text).objectValue) {
                 var found = differences(answer.value, try await node.json(answer.key), at: answer.key)
                 // These may be secret, and are no longer printed. The containers show that they are kept.
@@ -64,132 +66,144 @@ extension Integration {
             }
         }
 
-        @Test(arguments: ["f179d1b", "998d45ee", "7b2c6727", "ce0d12e9"], ["crashed", "stopped"])
-        func jobContentAndStoredLogsAreThere(release: String, source: String) async throws {
+        /// One agent serves all these checks, because starting its pods costs more than any of them.
+        @Test(arguments: releases, ["crashed", "stopped"])
+        func podsAndJobsContinueAfterTheUpgrade(release: String, source: String) async throws {
+            let level = try #require(StoredState.levels[release])
             try await ReleaseFixture.open(release, source) { node in
-                #expect(try await node.run("logs --stored -l app=talker").stdout.contains("a stored line"))
-                try await node.finishUpgrade()
-                let table = try await node.run("gather result table --out files")
-                #expect(table.stdout == "id,note\n1,a\n2,b\n" && table.stderr.contains("] note"), "\(table)")
-                let file = try String(contentsOfFile: node.bench.directory + "/files/1.csv", encoding: .utf8)
-                #expect(file == "id,note\n2,b\n")
-                #expect(try await node.run("gather result merged").lines == ["1", "2", "3"])
-                // The retry needs the stored input, the shipped file and the other shards' results.
-                let retried = try await node.bench.run(
-                    ["gather", "retry", "mend", "--leaf", "sh step.sh $1 second"],
-                    extra: ["COTERIE_ADDRESS": node.socket])
-                #expect(retried.code == 0 && retried.lines == ["a first", "b second", "c first"], "\(retried)")
-            }
-        }
-
-        @Test(arguments: ["998d45ee", "7b2c6727", "ce0d12e9"], ["crashed", "stopped"])
-        func cachedResultsAndRetriesAreThere(release: String, source: String) async throws {
-            try await ReleaseFixture.open(release, source) { node in
-                try await node.finishUpgrade()
-                func run(_ words: String..., input: String? = nil) async throws -> Outcome {
-                    try await node.bench.run(words, input: input, extra: ["COTERIE_ADDRESS": node.socket])
+                if level >= 2 {
+                    #expect(try await node.run("logs --stored -l app=talker").stdout.contains("a stored line"))
                 }
-                // Each run of this leaf prints another number, so equal lines come from the cache.
-                let stored = try await node.run("gather result cached").lines
-                let again = try await run(
-                    "scatter", "--cache", "--args", "--leaf", "echo $1 $(od -An -N8 -tu8 /dev/urandom)",
-                    input: "b\na\nc\n")
-                #expect(stored.count == 2 && again.lines.prefix(2) == stored.reversed()[...], "\(stored) \(again)")
-                #expect(again.lines.count == 3 && again.lines[2].hasPrefix("c "), "\(again)")
-                // The variable of its first retry is still set.
-                let retried = try await run("gather", "retry", "sheet", "--leaf", "echo $name $WORD again")
-                #expect(retried.code == 0 && retried.lines == ["one", "two changed again"], "\(retried)")
-                let refused = try await run("gather", "retry", "misaligned", "--leaf", "cat")
-                #expect(refused.code == 1 && refused.stderr.contains("wrong shards"), "\(refused)")
-            }
-        }
-
-        @Test(arguments: ["7b2c6727", "ce0d12e9"], ["crashed", "stopped"])
-        func finishedChainsAreThere(release: String, source: String) async throws {
-            try await ReleaseFixture.open(release, source) { node in
                 try await node.finishUpgrade()
-                func file(_ path: String) throws -> String {
-                    try String(contentsOfFile: node.bench.directory + "/" + path, encoding: .utf8)
+                try await expectPodsWithTheirData(node, of: release)
+                if level >= 2 { try await expectJobContent(node) }
+                if level >= 3 { try await expectCachedResultsAndRetries(node) }
+                if level >= 4 {
+                    try await expectFailedChainsWithTheirDeletedSource(node)
+                    try await expectFinishedChains(node, of: release)
+                    try await expectRefreshedResultsSuperseded(node)
                 }
-                #expect(try await node.run("gather result report --out final").stdout == "PART A\nPART B\nmerged\n")
-                #expect(try file("final/report") == "PART A\nPART B\nmerged\n")
-                // Each run of this stage prints other numbers, so equal lines come from the cache.
-                let stored = try await node.run("gather result stage").lines
-                #expect(stored.map { $0.prefix(6) } == ["a.txt ", "b.txt "])
-                // The results of `reused` refer to those of `stage`, and must outlast that job.
-                try await node.run("gather delete stage")
-                #expect(try await node.run("gather result reused --out upper").lines == stored)
-                #expect(try file("upper/b.txt.upper") == "PART B\n")
-                let leaf = #"tr a-z A-Z < "$1" > "$COTERIE_OUT/$1.upper"; echo "$1" $(od -An -N8 -tu8 /dev/urandom)"#
-                // A stage of level 4 runs once more, because its keys now come from the files' digests.
-                let stage = "scatter --strict --cache --from pieces --files *.txt"
-                let renewed = try await node.run(stage, leaf: leaf).lines
-                #expect(renewed.map { $0.prefix(6) } == ["a.txt ", "b.txt "])
-                if release != "7b2c6727" { #expect(renewed == stored) }
-                #expect(try await node.run(stage, leaf: leaf).lines == renewed)
-                let added = try await node.run(
-                    "scatter --from report --lines 3 --file-from pieces --file-from reused",
-                    leaf: "cat - a.txt all/note b.txt.upper")
-                #expect(added.lines == ["PART A", "PART B", "merged", "part a", "merged", "PART B"])
+                if level >= 5 { try await expectRowsAndReferences(node) }
+                if level >= 6 {
+                    // Without its inherited header, the job would repeat the first line.
+                    #expect(try await node.run("gather retry inherited", leaf: "cat").stdout == "id,note\n1,a\n2,b\n")
+                }
             }
         }
 
-        @Test(arguments: ["7b2c6727", "ce0d12e9"], ["crashed", "stopped"])
-        func failedChainsKeepTheirDeletedSource(release: String, source: String) async throws {
+        @Test(arguments: ["7e7d89d6"], ["interrupted", "crowded", "containers"])
+        func resumedReleasedAndPinnedJobsAreThere(release: String, source: String) async throws {
             try await ReleaseFixture.open(release, source) { node in
-                try await node.finishUpgrade()
-                try await node.run("gather result gone", code: 4)
-                // `halfway` has read its sources, and `blocked` has yet to.
-                let halfway = try await node.run("gather retry halfway", leaf: "cat $1 $1.upper")
-                #expect(halfway.lines == ["kept a", "kept b", "PART B"])
-                try await node.run("gather retry broken", leaf: "echo mended > $COTERIE_OUT/mended")
-                #expect(try await node.run("gather retry blocked").lines == ["kept a", "mended", "kept b", "mended"])
+                try await expectRecordedAnswers(node, of: release, in: "answers-\(source)")
+                if source == "interrupted" {
+                    #expect(try await node.run("gather result resumed").lines == ["a", "b", "c"])
+                }
+                if source == "containers" { #expect(try await node.run("gather result pinned").lines == ["early"]) }
             }
         }
 
-        @Test(arguments: ["7b2c6727", "ce0d12e9"], ["crashed", "stopped"])
-        func refreshedResultsStaySuperseded(release: String, source: String) async throws {
-            try await ReleaseFixture.open(release, source) { node in
-                try await node.finishUpgrade()
-                let old = try await node.run("gather result superseded").lines
-                try await node.run("gather delete refreshed")
-                let new = try await node.run(
-                    "scatter --cache --args", leaf: "echo fresh $(od -An -N8 -tu8 /dev/urandom)", input: "a\n")
-                #expect(old.count == 1 && new.lines.count == 1 && new.lines != old, "\(old) \(new)")
-            }
+        private func expectJobContent(_ node: ReleaseFixture) async throws {
+            let table = try await node.run("gather result table --out files")
+            #expect(table.stdout == "id,note\n1,a\n2,b\n" && table.stderr.contains("] note"), "\(table)")
+            let file = try String(contentsOfFile: node.bench.directory + "/files/1.csv", encoding: .utf8)
+            #expect(file == "id,note\n2,b\n")
+            #expect(try await node.run("gather result merged").lines == ["1", "2", "3"])
+            // The retry needs the stored input, the shipped file and the other shards' results.
+            let retried = try await node.bench.run(
+                ["gather", "retry", "mend", "--leaf", "sh step.sh $1 second"],
+                extra: ["COTERIE_ADDRESS": node.socket])
+            #expect(retried.code == 0 && retried.lines == ["a first", "b second", "c first"], "\(retried)")
         }
 
-        @Test(arguments: ["crashed", "stopped"]) func pipelinesKeepRowsAndReferences(source: String) async throws {
-            try await ReleaseFixture.open("ce0d12e9", source) { node in
-                try await node.finishUpgrade()
-                let traced = try await node.run("gather result traced", code: 1)
-                #expect(traced.stderr.contains("shard 1 (sample=b code=0)"), "\(traced)")
-                // Each run of this stage prints other numbers, so equal lines come from the cache.
-                let stored = try await node.run("gather result upper --out files").lines
-                #expect(stored.map { $0.prefix(2) } == ["a ", "b "])
-                let file = try String(contentsOfFile: node.bench.directory + "/files/b.upper", encoding: .utf8)
-                #expect(file == "READS B\n")
-                let again = try await node.run(
-                    "scatter --each samples --cache --min-success 0.6 --out again",
-                    leaf: #"tr a-z A-Z < reads > "$COTERIE_OUT/$sample.upper"; "#
-                        + #"echo "$sample" $(od -An -N8 -tu8 /dev/urandom)"#)
-                #expect(again.lines == stored, "\(again)")
-                // A new join needs the stored descent of its sources.
-                let joined = try await node.run(
-                    "scatter --each upper --each samples --min-success 0.6", leaf: "cat reads $sample.upper")
-                #expect(joined.lines == ["reads a", "READS A", "reads b", "READS B"], "\(joined)")
-                // What `joined` has borrowed and inherited must outlast its sources.
-                for job in ["samples", "upper"] { try await node.run("gather delete \(job)") }
-                let retried = try await node.run("gather retry joined", leaf: "cat - $sample.upper; grep -c b large")
-                let expected: [String] = ["reads a", "READS A", stored.last ?? "", "READS B", "70000"]
-                #expect(retried.lines == expected, "\(retried)")
-                #expect(retried.stderr.contains("gather samples: only a partial result"), "\(retried)")
-                #expect(try await node.run("gather retry traced").lines == ["afterwards"])
+        private func expectCachedResultsAndRetries(_ node: ReleaseFixture) async throws {
+            func run(_ words: String..., input: String? = nil) async throws -> Outcome {
+                try await node.bench.run(words, input: input, extra: ["COTERIE_ADDRESS": node.socket])
             }
+            // Each run of this leaf prints another number, so equal lines come from the cache.
+            let stored = try await node.run("gather result cached").lines
+            let again = try await run(
+                "scatter", "--cache", "--args", "--leaf", "echo $1 $(od -An -N8 -tu8 /dev/urandom)",
+                input: "b\na\nc\n")
+            #expect(stored.count == 2 && again.lines.prefix(2) == stored.reversed()[...], "\(stored) \(again)")
+            #expect(again.lines.count == 3 && again.lines[2].hasPrefix("c "), "\(again)")
+            // The variable of its first retry is still set.
+            let retried = try await run("gather", "retry", "sheet", "--leaf", "echo $name $WORD again")
+            #expect(retried.code == 0 && retried.lines == ["one", "two changed again"], "\(retried)")
+            let refused = try await run("gather", "retry", "misaligned", "--leaf", "cat")
+            #expect(refused.code == 1 && refused.stderr.contains("wrong shards"), "\(refused)")
         }
 
-        @Test func hostsAndTheRenewedLoginAreThere() async throws {
-            try await ReleaseFixture.open("ce0d12e9", "hosted") { node in
+        private func expectFinishedChains(_ node: ReleaseFixture, of release: String) async throws {
+            func file(_ path: String) throws -> String {
+                try String(contentsOfFile: node.bench.directory + "/" + path, encoding: .utf8)
+            }
+            #expect(try await node.run("gather result report --out final").stdout == "PART A\nPART B\nmerged\n")
+            #expect(try file("final/report") == "PART A\nPART B\nmerged\n")
+            // Each run of this stage prints other numbers, so equal lines come from the cache.
+            let stored = try await node.run("gather result stage").lines
+            #expect(stored.map { $0.prefix(6) } == ["a.txt ", "b.txt "])
+            // The results of `reused` refer to those of `stage`, and must outlast that job.
+            try await node.run("gather delete stage")
+            #expect(try await node.run("gather result reused --out upper").lines == stored)
+            #expect(try file("upper/b.txt.upper") == "PART B\n")
+            let leaf = #"tr a-z A-Z < "$1" > "$COTERIE_OUT/$1.upper"; echo "$1" $(od -An -N8 -tu8 /dev/urandom)"#
+            // A stage of level 4 runs once more, because its keys now come from the files' digests.
+            let stage = "scatter --strict --cache --from pieces --files *.txt"
+            let renewed = try await node.run(stage, leaf: leaf).lines
+            #expect(renewed.map { $0.prefix(6) } == ["a.txt ", "b.txt "])
+            if release != "7b2c6727" { #expect(renewed == stored) }
+            #expect(try await node.run(stage, leaf: leaf).lines == renewed)
+            let added = try await node.run(
+                "scatter --from report --lines 3 --file-from pieces --file-from reused",
+                leaf: "cat - a.txt all/note b.txt.upper")
+            #expect(added.lines == ["PART A", "PART B", "merged", "part a", "merged", "PART B"])
+        }
+
+        private func expectFailedChainsWithTheirDeletedSource(_ node: ReleaseFixture) async throws {
+            try await node.run("gather result gone", code: 4)
+            // `halfway` has read its sources, and `blocked` has yet to.
+            let halfway = try await node.run("gather retry halfway", leaf: "cat $1 $1.upper")
+            #expect(halfway.lines == ["kept a", "kept b", "PART B"])
+            try await node.run("gather retry broken", leaf: "echo mended > $COTERIE_OUT/mended")
+            #expect(try await node.run("gather retry blocked").lines == ["kept a", "mended", "kept b", "mended"])
+        }
+
+        private func expectRefreshedResultsSuperseded(_ node: ReleaseFixture) async throws {
+            let old = try await node.run("gather result superseded").lines
+            try await node.run("gather delete refreshed")
+            let new = try await node.run(
+                "scatter --cache --args", leaf: "echo fresh $(od -An -N8 -tu8 /dev/urandom)", input: "a\n")
+            #expect(old.count == 1 && new.lines.count == 1 && new.lines != old, "\(old) \(new)")
+        }
+
+        private func expectRowsAndReferences(_ node: ReleaseFixture) async throws {
+            let traced = try await node.run("gather result traced", code: 1)
+            #expect(traced.stderr.contains("shard 1 (sample=b code=0)"), "\(traced)")
+            // Each run of this stage prints other numbers, so equal lines come from the cache.
+            let stored = try await node.run("gather result upper --out files").lines
+            #expect(stored.map { $0.prefix(2) } == ["a ", "b "])
+            let file = try String(contentsOfFile: node.bench.directory + "/files/b.upper", encoding: .utf8)
+            #expect(file == "READS B\n")
+            let again = try await node.run(
+                "scatter --each samples --cache --min-success 0.6 --out again",
+                leaf: #"tr a-z A-Z < reads > "$COTERIE_OUT/$sample.upper"; "#
+                    + #"echo "$sample" $(od -An -N8 -tu8 /dev/urandom)"#)
+            #expect(again.lines == stored, "\(again)")
+            // A new join needs the stored descent of its sources.
+            let joined = try await node.run(
+                "scatter --each upper --each samples --min-success 0.6", leaf: "cat reads $sample.upper")
+            #expect(joined.lines == ["reads a", "READS A", "reads b", "READS B"], "\(joined)")
+            // What `joined` has borrowed and inherited must outlast its sources.
+            for job in ["samples", "upper"] { try await node.run("gather delete \(job)") }
+            let retried = try await node.run("gather retry joined", leaf: "cat - $sample.upper; grep -c b large")
+            let expected: [String] = ["reads a", "READS A", stored.last ?? "", "READS B", "70000"]
+            #expect(retried.lines == expected, "\(retried)")
+            #expect(retried.stderr.contains("gather samples: only a partial result"), "\(retried)")
+            #expect(try await node.run("gather retry traced").lines == ["afterwards"])
+        }
+
+        @Test(arguments: ["ce0d12e9", "7e7d89d6"]) func hostsAndTheRenewedLoginAreThere(release: String) async throws {
+            try await ReleaseFixture.open(release, "hosted") { node in
                 let listed = try await node.json("--address \(node.address) --key hosted/login.key credential list")
                 let login = try JSONValue(
                     parsing: String(contentsOfFile: node.bench.directory + "/hosted/login.json", encoding: .utf8))
@@ -201,10 +215,11 @@ extension Integration {
                 let found = try await node.bench.run(
                     program: "/bin/grep", ["-qFf", "hosted/hosts.json", "hosted.snap"])
                 #expect(found.code == 0, "\(found)")
+                if release != "ce0d12e9" { #expect(try await node.json("gather show owners")["id"] == "owners") }
             }
         }
 
-        @Test(arguments: ["7b2c6727", "ce0d12e9"])
+        @Test(arguments: ["7b2c6727", "ce0d12e9", "7e7d89d6"])
         func waitingJobsRunAndWorkersKeepTheirRole(release: String) async throws {
             try await ReleaseFixture.open(release, "unfinished") { node in
                 #expect(try await node.json("gather show second")["waitingCauses"] == ["sourceRunning"])
@@ -227,24 +242,20 @@ extension Integration {
             }
         }
 
-        @Test(arguments: releases, ["crashed", "stopped"])
-        func podsRunAgainWithTheirData(release: String, source: String) async throws {
-            try await ReleaseFixture.open(release, source) { node in
-                try await node.finishUpgrade()
-                #expect(
-                    try await node.exec("plain -c app", "printenv PASSWORD COLOUR MODE")
-                        == "fixture-password\ngreen\nliteral\n")
-                #expect(
-                    try await node.exec("plain -c app", "cat /login/password /settings/colour")
-                        == "fixture-passwordgreen")
-                if release != "3777284" { #expect(try await node.exec("db-0", "cat /data/row") == "kept") }
-                try await node.run("queue put resize", input: "a picture\n")
-                try await eventually("the worker has taken the job", within: 60, every: 0.2) {
-                    try await node.json("queue stats resize")["cmd-delete"] == 1
-                }
-                #expect(
-                    try await node.json("get pod batch-0")["metadata"]?["generation"] == 1, "a finished pod ran again")
+        private func expectPodsWithTheirData(_ node: ReleaseFixture, of release: String) async throws {
+            #expect(
+                try await node.exec("plain -c app", "printenv PASSWORD COLOUR MODE")
+                    == "fixture-password\ngreen\nliteral\n")
+            #expect(
+                try await node.exec("plain -c app", "cat /login/password /settings/colour")
+                    == "fixture-passwordgreen")
+            if release != "3777284" { #expect(try await node.exec("db-0", "cat /data/row") == "kept") }
+            try await node.run("queue put resize", input: "a picture\n")
+            try await eventually("the worker has taken the job", within: 60, every: 0.2) {
+                try await node.json("queue stats resize")["cmd-delete"] == 1
             }
+            #expect(
+                try await node.json("get pod batch-0")["metadata"]?["generation"] == 1, "a finished pod ran again")
         }
     }
 }

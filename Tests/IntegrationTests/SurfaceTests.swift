@@ -6,7 +6,7 @@ import Testing
 
 extension Integration {
     @Suite struct Surface {
-        private static let releases = ["cf94399", "f179d1b", "998d45ee", "7b2c6727", "ce0d12e9"]
+        private static let releases = ["cf94399", "f179d1b", "998d45ee", "7b2c6727", "ce0d12e9", "7e7d89d6"]
 
         /// Only scripts/build-release gives a program its commit. In a debug build the key is there, but null.
         #if DEBUG

@@ -8,8 +8,9 @@ DIRECTORY/state.tar.gz holds:
   restored/   the data directory that `snapshot restore` made of it, which has a snapshot instead of a log
   unfinished/ from feature level 4, the running agent of another cluster, with a worker node and jobs that wait
   hosted/     from feature level 5, the stopped node of a third cluster, which `up --hosts` has started twice
+  interrupted/, crowded/, containers/   from feature level 6, the running agents of release_clusters.py
   *.key       the keys of these throwaway clusters
-DIRECTORY/answers.json holds what the release itself said about that state.
+DIRECTORY/answers.json holds what the release itself said about the first cluster, and answers-NAME.json about the last three.
 """
 
 import json
@@ -21,6 +22,7 @@ from pathlib import Path
 from typing import Any
 
 from cluster import TIMEOUT, Client, Node, isolate_mounts, new_parser, program_directory, run_script, stop, workspace
+from release_clusters import LEVEL_6_NODES
 from release_state import has_level, has_levels, hosted_data, populated_node, unfinished_node
 
 QUESTIONS = ["queue list", "gather list", "get pods", *(f"queue peek {job}" for job in range(2, 8))]
@@ -35,6 +37,7 @@ LEVEL_4_QUESTIONS = [f"gather show {job}" for job in (
     "pieces", "stage", "reused", "report", "halfway", "broken", "blocked", "tagged", "superseded", "refreshed", "unprepared",
 )]
 LEVEL_5_QUESTIONS = [f"gather show {job}" for job in ("samples", "upper", "joined", "traced")]
+LEVEL_6_QUESTIONS = [f"gather show {job}" for job in ("columns", "inherited")]
 # These change with time, with the directory, in a restore, or when the pods start again.
 VOLATILE = {"file", "status", "generation", "nodeName", "waiting", "nextAgeMilliseconds", "usage", "downNodes", "podAddresses"}
 
@@ -63,6 +66,11 @@ def add_running(archive: tarfile.TarFile, node: Node, name: str) -> None:
         node.process.send_signal(signal.SIGCONT)
 
 
+def save_answers(path: Path, answers: dict[str, Any]) -> None:
+    lines = [f"{json.dumps(question)}: {json.dumps(answer)}" for question, answer in answers.items()]
+    path.write_text("{\n" + ",\n".join(lines) + "\n}\n")
+
+
 def record(programs: Path, target: Path) -> None:
     isolate_mounts()
     # Stored pods may name the program, so it runs from a neutral path.
@@ -82,11 +90,13 @@ def record(programs: Path, target: Path) -> None:
                 questions += LEVEL_2_QUESTIONS
             if has_level(client, 3):
                 questions += LEVEL_3_QUESTIONS
-            has_level_4, has_level_5 = has_level(client, 4), has_level(client, 5)
+            has_level_4, has_level_5, has_level_6 = (has_level(client, level) for level in (4, 5, 6))
             if has_level_4:
                 questions += LEVEL_4_QUESTIONS
             if has_level_5:
                 questions += LEVEL_5_QUESTIONS
+            if has_level_6:
+                questions += LEVEL_6_QUESTIONS
             answers = {question: stable(client.json(*question.split())) for question in questions}
             client.run("snapshot", "save", "saved.snap")
             answers["snapshot inspect saved.snap"] = stable(client.json("snapshot", "inspect", "saved.snap"))
@@ -100,6 +110,14 @@ def record(programs: Path, target: Path) -> None:
             with unfinished_node(programs, directory / "unfinished") as other:
                 add_running(archive, other, "unfinished")
             other.cluster.key.rename(directory / "unfinished.key")
+        for name, running_node in LEVEL_6_NODES.items() if has_level_6 else ():
+            (directory / name).mkdir()
+            with running_node(programs, directory / name) as other:
+                other.client.run("upgrade", "hold")
+                questions = ["gather list", "get deployments"]
+                save_answers(target / f"answers-{name}.json", {question: stable(other.client.json(*question.split())) for question in questions})
+                add_running(archive, other, name)
+            other.cluster.key.rename(directory / f"{name}.key")
         if has_level_5:
             (directory / "laptop").mkdir()
             hosted = hosted_data(programs, directory / "laptop")
@@ -107,8 +125,7 @@ def record(programs: Path, target: Path) -> None:
             archive.add(hosted / "keys/cluster.key", "hosted.key", filter=archived)
         for path in [directory / "restored", directory / "saved.snap", *sorted(directory.glob("*.key"))]:
             archive.add(path, path.name, filter=archived)
-    lines = [f"{json.dumps(question)}: {json.dumps(answer)}" for question, answer in answers.items()]
-    (target / "answers.json").write_text("{\n" + ",\n".join(lines) + "\n}\n")
+    save_answers(target / "answers.json", answers)
 
 
 if __name__ == "__main__":

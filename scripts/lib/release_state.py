@@ -32,6 +32,8 @@ def populated_node(programs: Path, directory: Path, *, http: bool = False) -> It
             add_level_4(client)
         if has_level(client, 5):
             add_level_5(client)
+        if has_level(client, 6):
+            add_level_6(client)
         add_gathers(client)
         client.run("apply", "-f", str(RELEASES / "level-0.yaml"))
         if has_levels(client):
@@ -189,6 +191,13 @@ def add_level_5(client: Client) -> None:
     run_job(client, "traced", "--index", "1", "--after", "joined", "--leaf", "echo afterwards", code=1)
 
 
+def add_level_6(client: Client) -> None:
+    """The intermediate job `columns` has a header, which `inherited` got through `--each`. That job has a failed shard."""
+    until("feature level 6", lambda: client.json("status")["featureLevel"]["cluster"] >= 6)
+    run_job(client, "columns", "--intermediate", "--csv", "--lines", "1", "--leaf", "cat", stdin="id,note\n1,a\n2,b\n")
+    run_job(client, "inherited", "--each", "columns", "--leaf", '[ "$COTERIE_SHARD" = 0 ] || exit 65; cat', code=7)
+
+
 def add_unsent_logs(client: Client) -> None:
     client.run("apply", "--wait", "-f", str(RELEASES / "unsent-logs.yaml"))
     until("the line is printed", lambda: client.run("logs", "unheard-0", "-c", "app"))
@@ -230,7 +239,10 @@ def unfinished_node(programs: Path, directory: Path) -> Iterator[Node]:
 
 
 def hosted_data(programs: Path, directory: Path) -> Path:
-    """The data directory of a stopped cluster of `up --hosts`. It has the list of hosts, and the owner's login after a renewal."""
+    """The data directory of a stopped cluster of `up --hosts`. It has the list of hosts, and the owner's login after a renewal.
+
+    From level 6, it has the setting --login-env and the job `owners`, which uses it.
+    """
     isolate()
     isolate_mounts()
     # `up` writes to /var/tmp even with --data, and does not take an address of 127.0.0.0/8.
@@ -245,6 +257,10 @@ def hosted_data(programs: Path, directory: Path) -> Path:
     try:
         until("feature level 5", lambda: client.json("status")["featureLevel"]["cluster"] >= 5)
         client.run(*up)
+        if has_level(client, 6):
+            client.run(*up, "--login-env")
+            # A node of root runs no such job.
+            submit(client, "owners", "--cache", "--index", "1", "--leaf", "echo $HOME")
         client.run("upgrade", "hold")
     finally:
         client.run("down", "coterie")

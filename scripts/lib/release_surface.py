@@ -55,6 +55,7 @@ LEVEL_4_ROUTES = [
 ]
 LEVEL_5_COMMANDS = ["gather show joined", "gather show traced", "describe pod resize-0"]
 LEVEL_5_ROUTES = ["/metrics", "/v1/flows", "/v1/gathers/joined", "/v1/gathers/samples/timings"]
+LEVEL_6_COMMANDS = ["gather show columns", "gather show inherited"]
 OFFLINE_COMMANDS = [
     "snapshot inspect saved.snap", "snapshot restore saved.snap --data restored", "journal verify --data n0",
     "journal dump --data n0", "recover --force-new-cluster --data n0",
@@ -161,7 +162,7 @@ def pipelines_and_flows(node: Node) -> Iterator[str]:
     until("the worker has a flow", lambda: node.client.json("describe", "pod", "resize-0")["flows"])
     for path in LEVEL_5_ROUTES:
         yield from route(f"console GET {path}", node.http_port, f"GET {path}")
-    for command in LEVEL_5_COMMANDS:
+    for command in LEVEL_5_COMMANDS + (LEVEL_6_COMMANDS if has_level(node.client, 6) else []):
         yield from documents(command, node.client.run("--json", *command.split()))
 
 
