@@ -5,6 +5,7 @@ from __future__ import annotations
 import ipaddress
 import json
 import os
+import socket
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -143,6 +144,8 @@ def _saved(name: str | None) -> Endpoint:
 
 def _hosted(name: str | None) -> Endpoint | None:
     """The owner's login that this host's node of a cluster of `up --hosts` keeps."""
+    if not hasattr(os, "geteuid"):
+        return None  # No node runs on Windows.
     parent = Path(f"/var/tmp/coterie-{os.geteuid()}")
     if not parent.is_dir() or parent.lstat().st_uid != os.geteuid():
         return None
@@ -182,5 +185,5 @@ def _login(name: str, directory: Path) -> Endpoint:
     if ca and not ca.exists():
         raise CoterieError("notAllowed", f"the login {name} has no certificate authority", "log in again with a current coterie")
     urls = tuple(dict.fromkeys(f"{'http' if is_local else 'https'}://{place}" for place in given + consoles))
-    hosts = Hosts(name, directory / f"{name}@{os.uname().nodename}") if (directory.parent / "hosts" / f"{name}.json").exists() else None
+    hosts = Hosts(name, directory / f"{name}@{socket.gethostname()}") if (directory.parent / "hosts" / f"{name}.json").exists() else None
     return Endpoint(urls, _read(directory / f"{name}.key"), f"the login {name}", ca, is_cluster_ca=True, hosts=hosts)

@@ -136,7 +136,7 @@ class Connections:
         with _network(url), contextlib.ExitStack() as cleanup:
             connection = cleanup.enter_context(dial(self._ssh, parts, timeout, watch))
             # A node that has answered before, or is behind the relay that other programs share, is more likely crowded than frozen.
-            if not watch.traffic.has_answered and connection.family != socket.AF_UNIX:
+            if not watch.traffic.has_answered and connection.family in (socket.AF_INET, socket.AF_INET6):
                 timeout = min(timeout, CONNECT_SECONDS)
             if parts.scheme == "https":
                 connection = secured = self._tls.wrap_socket(connection, server_hostname=parts.hostname, do_handshake_on_connect=False)
