@@ -3,6 +3,7 @@
 import json
 import logging
 import os
+import threading
 import time
 from pathlib import Path
 
@@ -10,6 +11,7 @@ import pytest
 from clusters import TIMEOUT, LocalCluster, until
 
 import coterie
+from coterie._pools._follower import follow
 from coterie._protocol import News, Reply
 from coterie._replies._printing import Printer, Relay, without_pieces
 
@@ -55,6 +57,20 @@ def test_the_log_of_a_durable_call_is_plain_text(cluster: coterie.Cluster) -> No
         until(lambda: "".join(chunk.text for chunk in job.logs()) == "epoch 1\n")
     finally:
         job.cancel()
+
+
+def test_a_job_that_goes_while_it_is_followed_logs_nothing(cluster: coterie.Cluster, caplog: pytest.LogCaptureFixture) -> None:
+    job, has_ended = cluster.submit("true"), threading.Event()
+    job.result(TIMEOUT)
+
+    def is_slow() -> bool:
+        has_ended.set()
+        job.delete()
+        return True
+
+    with caplog.at_level(logging.DEBUG, "coterie"):
+        follow(job, Printer(), is_slow, has_ended)
+    assert caplog.messages == []
 
 
 @pytest.mark.parametrize("early", range(8))

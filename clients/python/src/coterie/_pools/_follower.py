@@ -24,6 +24,8 @@ def follow(job: Job, printer: Printer, is_slow: Callable[[], bool], has_ended: t
         except (RuntimeError, GaveUp):
             return  # The connection or the lane has been closed.
         except CoterieError as error:
+            if has_ended.is_set():
+                return  # The lane has deleted its job.
             # The replies bring the output too.
             log.debug("coterie: cannot follow the output of job %s: %s", job.id, error)
             has_ended.wait(20 * RELAY_SECONDS)
