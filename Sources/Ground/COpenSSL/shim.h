@@ -1,3 +1,7 @@
+#if !__has_include(<openssl/ssl.h>)
+#error "OpenSSL is missing. Run: scripts/install-packages build"
+#endif
+
 #include <openssl/ssl.h>
 #include <openssl/err.h>
 #include <openssl/ec.h>

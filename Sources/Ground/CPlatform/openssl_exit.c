@@ -1,5 +1,9 @@
 // Keeps OpenSSL from freeing its state at exit, which can crash a process whose other threads still use it or are just ending.
 // The option counts only before the first use of OpenSSL, so it is set before main.
+#if !__has_include(<openssl/crypto.h>)
+#error "OpenSSL is missing. Run: scripts/install-packages build"
+#endif
+
 #include <openssl/crypto.h>
 
 // A weak reference, because some programs link this file but not OpenSSL.

@@ -1,4 +1,8 @@
 // libmicrohttpd, and wrappers for its variadic functions, which Swift cannot call.
+#if !__has_include(<microhttpd.h>)
+#error "libmicrohttpd is missing. Run: scripts/install-packages build"
+#endif
+
 #include <microhttpd.h>
 
 // Constants with fixed names, because the names that Swift gives the library's enumerators depend on the version.
