@@ -10,7 +10,7 @@ extension NodeCore {
     private var surroundings: CommandRouter.Surroundings {
         var leader = CommandRouter.Surroundings.Leader.unknown
         if raft?.isLeader ?? false {
-            leader = .here(isReady: raft?.isReady ?? false)
+            leader = .here(isReady: isCurrentLeader)
         } else if let id = raft?.leader, membership.address(of: id) != nil, fitness.refusal == nil {
             leader = .other(id)
         }

@@ -214,6 +214,8 @@ struct ReplicatedState: Sendable {
 
     var sessionCount: Int { sessions.count }
 
+    func hasSession(_ id: SessionID) -> Bool { sessions.find(id) != nil }
+
     /// The next log time at which a job, a lease, a key or a batch Job expires.
     var nextDeadline: UInt64? {
         [

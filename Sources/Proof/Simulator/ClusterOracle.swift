@@ -413,7 +413,14 @@ struct ClusterOracle {
         guard execution.index > seenIndex else {
             throw Violation("\(answer), executed at \(execution.index), before it was asked")
         }
-        guard execution.reply == result.encoded else { throw Violation("\(answer), which is not what the log gives") }
+        guard execution.reply != result.encoded else { return }
+        var reader = ByteReader(execution.reply)
+        guard let abandoned = AbandonedReserve(session: session, reply: try StateResult(decoding: &reader)),
+            isExecuted(Command(session: abandoned.session, sequence: 1))
+        else { throw Violation("\(answer), which is not what the log gives") }
+        try check(
+            result, session: abandoned.session, sequence: AbandonedReserve.retrySequence, waits: waits,
+            seenIndex: seenIndex, by: host)
     }
 
     // MARK: - The clients' view

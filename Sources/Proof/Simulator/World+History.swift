@@ -121,9 +121,8 @@ extension World {
 
     func checkHistory() throws {
         var history = recorder.history
-        // The simulation may deliver a stray duplicate of a reserve to another node. That node reserves a job, finds
-        // the client gone and releases the job. The client may still be told of that reservation when it retries
-        // elsewhere, so the checker must allow a reservation to end early.
+        // A stray duplicate of a reserve may get a job after its wait at another node has ended, and that node releases
+        // the job. The client may still be told of that reservation, so the checker must allow it to end early.
         history.mayGiveJobsBack = settings.strays > 0
         // No lease or reservation in a simulation lasts longer than 2 s, so clock drift shortens it by at most the
         // drift over 2 s. A clock jump shortens it by the length of the jump.

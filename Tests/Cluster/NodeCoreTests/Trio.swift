@@ -24,6 +24,8 @@ struct Trio {
     var lacksStreams: (Int, Int) -> Bool = { _, _ in false }
     /// Nodes whose writes never end.
     var hungDisks: Set<Int> = []
+    /// How far each node's monotonic clock is ahead of ``now`` in `run` and `settle`.
+    var clockJumps = [TimeSpan](repeating: .zero, count: 3)
     enum Way { case none, streams, datagrams }
     /// The entries of each write to disk, by kind.
     var batches: [[LogEntry.Kind]] = []
@@ -45,6 +47,11 @@ struct Trio {
     /// The errors with which processes were told to end.
     var ended: [CoterieError?] = [nil, nil, nil]
 
+    /// Each node's latest snapshot, and how many the nodes have received. A snapshot does not outlive its process.
+    private var snapshots: [[UInt8]] = [[], [], []]
+    var installedSnapshots = 0
+    private let adjust: (inout NodeOptions) -> Void
+
     struct Disk {
         var log = RecoveredLog()
         var fence: HistoryFence?
@@ -60,7 +67,11 @@ struct Trio {
 
     static func id(_ node: Int) -> NodeID { NodeID(high: UInt64(node + 1), low: 1) }
 
-    init(queueMemory: [Int?] = [nil, nil, nil], level: Int = FeatureLevel.highest) throws {
+    init(
+        queueMemory: [Int?] = [nil, nil, nil], level: Int = FeatureLevel.highest,
+        adjust: @escaping (inout NodeOptions) -> Void = { _ in }
+    ) throws {
+        self.adjust = adjust
         self.queueMemory = queueMemory
         levels = [level, level, level]
         for node in 0..<3 { cores.append(try process(node)) }
@@ -80,6 +91,7 @@ struct Trio {
         options.queueMemory = queueMemory[node]
         options.highestLevel = levels[node]
         options.connectionHolders = ConnectionHolders(run: UInt32(node * 100) + UInt32(disk.starts))
+        adjust(&options)
         let recovery = NodeRecovery(
             log: disk.log, isVirgin: disk.log.entries.isEmpty, promise: nil, state: nil, fence: disk.fence)
         return try NodeCore(
@@ -106,7 +118,9 @@ struct Trio {
         let end = now + span
         while now < end {
             now = now + .milliseconds(5)
-            for node in cores.indices where !down.contains(node) { cores[node].handle(.timer, now: now) }
+            for node in cores.indices where !down.contains(node) {
+                cores[node].handle(.timer, now: now + clockJumps[node])
+            }
             settle()
         }
     }
@@ -121,8 +135,8 @@ struct Trio {
             }
             if arrivals.isEmpty { return }
             for (node, input) in arrivals where !down.contains(node) {
-                cores[node].handle(input, now: now)
-                if let next = following(cores[node]) { cores[node].handle(next, now: now) }
+                cores[node].handle(input, now: now + clockJumps[node])
+                if let next = following(cores[node]) { cores[node].handle(next, now: now + clockJumps[node]) }
             }
         }
         Issue.record("the nodes never come to rest")
@@ -146,6 +160,17 @@ struct Trio {
             batches.append(request.entries.map(\.kind))
             disks[node].write(request)
             arrivals.append((node, .persisted(ticket: request.ticket)))
+        case .makeSnapshot(let metadata, let image):
+            snapshots[node] = image.encoded
+            arrivals.append((node, .snapshotStored(metadata)))
+        case .sendSnapshot(let send):
+            let chunk = InstallSnapshot(
+                term: send.term, metadata: send.metadata, totalBytes: UInt64(snapshots[node].count), checksum: 0,
+                offset: 0, data: snapshots[node])
+            if let frame = cores[node].snapshotFrame(chunk, to: send.to) { carryOut(frame, of: node, &arrivals) }
+        case .storeSnapshotChunk(let chunk):
+            installedSnapshots += 1
+            arrivals.append((node, .snapshotInstalled(chunk.metadata, state: chunk.data)))
         case .persistPromise: arrivals.append((node, .promisePersisted))
         case .persistLineage: arrivals.append((node, .lineagePersisted))
         case .persistFence(let fence):
@@ -177,6 +202,14 @@ struct Trio {
             arrivals.append((receiver, .peerFrame(kind, payload, from: Trio.id(node))))
         default: break
         }
+    }
+
+    mutating func transfer(to node: Int) throws {
+        let request = RequestID(connection: 9, channel: UInt32(node))
+        cores[try #require(leader)].handle(
+            .request(request, .admin(["verb": "transfer", "node": .string("n\(node)")]), .operator), now: now)
+        run(.milliseconds(100))
+        try #require(leader == node)
     }
 
     /// Puts a job at `node`. The response will have the returned id.

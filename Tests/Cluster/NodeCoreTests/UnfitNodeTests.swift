@@ -83,6 +83,23 @@ extension Trio {
         #expect(scene.trio.failure(put)?.code == .noLeader && scene.trio.failure(put)?.message.hasSuffix(cause) == true)
     }
 
+    /// Neither a firewall that refuses connections nor a jump of the leader's clock ends the pod on its node.
+    @Test(arguments: [false, true]) func aSingletonKeepsItsWholeLease(clockJumps: Bool) throws {
+        var scene = try Scene()
+        let (leader, node) = (scene.leader, scene.node)
+        scene.trio.cores[node].handle(.localRead(1), now: scene.trio.now)
+        scene.trio.settle()
+        scene.trio.down = [node]
+        if !clockJumps { scene.trio.cores[leader].handle(.peerLost(Trio.id(node), crashed: true), now: scene.trio.now) }
+        scene.trio.run(.seconds(15))
+        if clockJumps { scene.trio.clockJumps[leader] = .seconds(10) }
+        scene.trio.run(PodRecord.leaseLength - .seconds(15))
+        try #require(scene.trio.leader == leader)
+        #expect(scene.pods.contains { $0.name == "single-0" })
+        scene.trio.run(.seconds(3))
+        #expect(!scene.pods.contains { $0.name == "single-0" })
+    }
+
     @Test func theNodeThatReachesBothEndsLeadsAndTheLostEndReturns() throws {
         var scene = try Scene()
         let ends = [scene.leader, scene.node].sorted()
@@ -117,23 +134,6 @@ extension Trio {
         scene.trio.lacksStreams = { _, _ in false }
         scene.trio.run(.seconds(15))
         #expect(scene.trio.leader != nil && scene.pods == before)
-    }
-
-    @Test func aWorkerThatChangesNodesGetsNoJobThatWasReleasedMeanwhile() throws {
-        var trio = try Trio()
-        let leader = try #require(trio.leader)
-        _ = trio.put(1, at: leader)
-        trio.run(.milliseconds(50))
-        let reserve = QueueCommand.reserve(tubes: ["t"], holder: 0, count: 1)
-        trio.losesMessage = { if case .append = $0 { true } else { false } }
-        let first = trio.ask(reserve, 2, at: leader, wait: .seconds(9))
-        trio.run(.milliseconds(20))
-        trio.cores[leader].handle(.connectionClosed(first.connection), now: trio.now)
-        trio.losesMessage = { _ in false }
-        trio.run(.milliseconds(500))
-        let second = trio.ask(reserve, 2, at: (leader + 1) % 3, wait: .seconds(8))
-        trio.run(.milliseconds(50))
-        #expect(trio.result(second) == .reserved([]) && trio.cores[leader].state.queues.totals.ready == 1)
     }
 
     @Test func everyNodeNamesAFence() throws {

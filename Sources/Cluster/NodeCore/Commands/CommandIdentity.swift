@@ -48,7 +48,20 @@ enum LeaderOrigin: Hashable, Sendable {
     case peer(NodeID, UInt64)
 }
 
+extension ClientCommand {
+    /// Whether a leader must apply all entries of earlier leaders before it takes this command. Only then does it know
+    /// whether the command must wait, and whether the jobs of a repeated reserve were released (``AbandonedReserve``).
+    var needsReadyLeader: Bool { wait != nil || command.isReserve }
+}
+
 extension StateCommand {
+    var isReserve: Bool {
+        switch self {
+        case .queue(.reserve), .queue(.reserveJob): true
+        default: false
+        }
+    }
+
     /// Tubes in which a new job would end this command's wait.
     var waitedTubes: [String] { if case .queue(.reserve(let tubes, _, _)) = self { tubes } else { [] } }
     var waitedLease: String? { if case .lease(.acquire(let key, _, _, _)) = self { key } else { nil } }

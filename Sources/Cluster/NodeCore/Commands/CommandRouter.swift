@@ -40,7 +40,7 @@ struct CommandRouter: Sendable {
             /// There is none, or its address is unknown.
             case unknown
             case other(NodeID)
-            /// This node leads. A leader is ready once an entry of its term is committed.
+            /// This node leads. A leader is ready once it has applied an entry of its term.
             case here(isReady: Bool)
         }
         var leader: Leader
@@ -158,9 +158,8 @@ struct CommandRouter: Sendable {
             perform(reads.askLeader(now: around.now), leader: leader)
         case .here(let isReady):
             // A new leader need not wait until it is ready before it takes commands. They are written together with the
-            // first entry of its term, and share that entry's messages and disk sync. Only commands that may wait for a
-            // job or lease are taken later: whether they must wait is known only when everything that earlier leaders
-            // committed has been applied here.
+            // first entry of its term, and share that entry's messages and disk sync. The exceptions are in
+            // ``ClientCommand/needsReadyLeader``.
             for item in leading.takeEarly(isReady: isReady) { take(item, state, around) }
             refuseNewCommands(around)
             for id in owned.takeUnsent() {
@@ -284,30 +283,28 @@ struct CommandRouter: Sendable {
         // Iterate over indices, because copying each element would cost as much as the rest of this loop.
         for index in results.indices {
             if let id = owned.forwardedID(of: CommandKey(results[index].command)) {
-                answer(id, .success(results[index].result), now: now)
+                if case .queue(.reserved(let jobs)) = results[index].result, !jobs.isEmpty {
+                    // Only the leader knows whether it is releasing these jobs: see ``AbandonedReserve``.
+                    owned.awaitReply(id, now: now)
+                } else {
+                    answer(id, .success(results[index].result), now: now)
+                }
             }
             guard let origins = leading.applied(results[index], state, now: now) else { continue }
-            if origins.isEmpty { giveBack(results[index].result, now: now) }
             for origin in origins {
                 switch origin {
                 case .here(let id): answer(id, .success(results[index].result), now: now)
-                case .peer(let peer, _) where results[index].command.wait == nil && informed.contains(peer): break
+                case .peer(let peer, _) where !results[index].command.needsReadyLeader && informed.contains(peer): break
                 case .peer(let peer, let id): reply(id, .success(results[index].result), to: peer)
                 }
             }
         }
     }
 
-    /// Releases jobs that were reserved for a client that is gone, so that the next worker gets them.
+    /// Releases jobs that were reserved after the client's wait had ended, so that the next worker gets them.
     private mutating func giveBack(_ result: StateResult, now: MonotonicTime) {
         guard case .queue(.reserved(let jobs)) = result else { return }
-        for job in jobs {
-            let command: QueueCommand =
-                level >= FeatureLevel.queueOutcomes
-                ? .giveBack(id: job.id, lease: job.lease, delayMilliseconds: 0)
-                : .release(id: job.id, lease: job.lease, priority: job.priority, delayMilliseconds: 0)
-            submit(.queue(command), origin: .own, now: now)
-        }
+        for job in jobs { submit(job.release(level: level), origin: .own, now: now) }
     }
 
     mutating func jobsReady(_ count: Int, in tube: String) { leading.jobsReady(count, in: tube) }

@@ -7,7 +7,7 @@
 // Everything here is in memory only. A leader that steps down forgets it, and the nodes at which the commands entered
 // send them again.
 //
-// A new leader is *ready* once it has committed an entry of its own term; commands that arrive before that are *early*.
+// A new leader is *ready* once it has applied an entry of its own term; commands that arrive before that are *early*.
 // *Gathered* commands wait for the next log entry. A *parked* command is a reserve that waits for a job, or an acquire
 // that waits for a lease.
 import Model
@@ -46,7 +46,6 @@ struct LeaderCommands: Sendable {
 
     static let parkedLimit = 200_000
     static let earlyLimit = 65_536
-    private static let abandonedLimit: Int = 1_024
 
     private var held: [CommandKey: Held] = [:]
     /// Size of the job bodies in ``held``, which are not in the state yet.
@@ -54,11 +53,11 @@ struct LeaderCommands: Sendable {
     private(set) var gathered: GatheredCommands
     private(set) var parked = ParkedCommands()
     private(set) var leaseWaiters = LeaseWaiters()
-    /// Commands that other nodes forwarded before this leader had committed an entry of its term, oldest first.
-    /// Commands that may wait for a job or lease stay here until that commit. The others are proposed at once.
+    /// Commands that other nodes forwarded before this leader was ready, oldest first. Those that need a ready leader
+    /// stay here until then. The others are proposed at once.
     private var early: [Forwarded] = []
-    /// The latest reserves whose jobs were released because their client had gone, oldest first.
-    private var abandoned: [CommandKey] = []
+    /// The retries of abandoned reserves that may still be held. Their origins know them by the first reserve's key.
+    private var retries: [CommandKey] = []
     private let timeout: TimeSpan
 
     init(timeout: TimeSpan) {
@@ -86,13 +85,12 @@ struct LeaderCommands: Sendable {
         return true
     }
 
-    /// Removes and returns the early commands that can be taken now. Commands that may wait for a job or lease stay in
-    /// the list until the leader is ready.
+    /// Removes and returns the early commands that can be taken now. See ``ClientCommand/needsReadyLeader``.
     mutating func takeEarly(isReady: Bool) -> [Forwarded] {
         guard !early.isEmpty else { return [] }
         let all = early
-        early = isReady ? [] : all.filter { $0.waitUntil != nil }
-        return isReady ? all : all.filter { $0.waitUntil == nil }
+        early = isReady ? [] : all.filter { $0.command.needsReadyLeader }
+        return isReady ? all : all.filter { !$0.command.needsReadyLeader }
     }
 
     /// Accepts a command, for the first time or sent again. Returns an answer if the command needs no log entry. If
@@ -109,9 +107,15 @@ struct LeaderCommands: Sendable {
             return takeAgain(key, from: origin, waitUntil: waitUntil, endsWait: isOver, state, now: now)
         }
         if let reply = state.earlierReply(to: command) {
-            // The client had only moved to another node. Its wait ends empty, because others may have those jobs by now.
-            let isReleased: Bool = waitUntil != nil && abandoned.contains(key)
-            return Answer(origins: [origin], result: .success(isReleased ? state.emptyHanded(command.command) : reply))
+            guard let abandoned = AbandonedReserve(session: command.session, reply: reply),
+                holds(abandoned.firstRelease) || state.hasSession(abandoned.session)
+            else { return Answer(origins: [origin], result: .success(reply)) }
+            let retry: ClientCommand = abandoned.retry(of: command)
+            if !holds(CommandKey(retry)) { retries = retries.filter(holds) + [CommandKey(retry)] }
+            // Until the releases are applied, the queue only seems empty.
+            return take(
+                retry, from: origin, waitUntil: waitUntil, state,
+                isBehindAnswers: isBehindAnswers || holds(abandoned.firstRelease), queueMemory: queueMemory, now: now)
         }
         let since = leaseWaiters.arrive(command.command, now: now)
         if let lease = command.command.waitedLease, let waitUntil, waitUntil > now, state.isFreeLease(command.command),
@@ -169,8 +173,9 @@ struct LeaderCommands: Sendable {
 
     /// Removes an origin that no longer waits for this command. A command that is already in the log still takes
     /// effect.
-    mutating func cancel(_ key: CommandKey, _ origin: LeaderOrigin) {
-        early.removeAll { CommandKey($0.command) == key && .peer($0.from, $0.id) == origin }
+    mutating func cancel(_ asked: CommandKey, _ origin: LeaderOrigin) {
+        early.removeAll { CommandKey($0.command) == asked && .peer($0.from, $0.id) == origin }
+        let key: CommandKey = retries.first { held[$0]?.origins.contains(origin) == true } ?? asked
         guard var known = held[key] else { return }
         known.origins.removeAll { $0 == origin }
         held[key] = known
@@ -209,9 +214,7 @@ struct LeaderCommands: Sendable {
         guard !held.isEmpty, var known = held.removeValue(forKey: key) else { return nil }
         bodyBytes -= known.addedBytes
         known.addedBytes = 0
-        if known.origins.isEmpty, case .queue(.reserved(let jobs)) = applied.result, !jobs.isEmpty {
-            abandoned = abandoned.suffix(LeaderCommands.abandonedLimit - 1) + [key]
-        }
+        if known.origins.isEmpty, !applied.isReplay { releaseJobs(of: applied, level: state.level) }
         // The result `stale` means that the client's session had already given up this acquire, so it was not executed.
         // The lease is still free, so wake the next waiter.
         if case .stale = applied.result, let lease = applied.command.command.waitedLease, state.leases.isFree(lease) {
@@ -243,6 +246,16 @@ struct LeaderCommands: Sendable {
             gathered.add(applied.command)
         }
         return nil
+    }
+
+    /// Releases jobs that were reserved for a client that is gone, so that the next worker gets them. The releases are
+    /// never passed to the next leader, which may have given the reply to a repeated reserve before they arrive.
+    private mutating func releaseJobs(of applied: ReplicatedState.Applied, level: Int) {
+        guard let abandoned = AbandonedReserve(session: applied.command.session, reply: applied.result) else { return }
+        for release in abandoned.releases(level: level) {
+            held[CommandKey(release)] = Held(origins: [], stage: .proposed(waitUntil: nil))
+            gathered.add(release)
+        }
     }
 
     // MARK: - Waking

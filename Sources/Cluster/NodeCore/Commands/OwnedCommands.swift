@@ -46,7 +46,7 @@ struct OwnedCommands: Sendable {
     private var commands: [UInt64: Owned] = [:]
     /// The ids of forwarded commands, by the commands' identity. Excludes commands that may wait for a job or lease.
     /// This node answers the listed commands as soon as it applies their log entry, often before the leader's reply
-    /// arrives.
+    /// arrives. A reserve that got jobs is the exception.
     private var forwarded: [CommandKey: UInt64] = [:]
     /// Commands to send as soon as there is a leader, oldest first. May still name commands that are gone.
     private var unsent: [UInt64] = []
@@ -147,12 +147,11 @@ struct OwnedCommands: Sendable {
         unsent.filter { id in commands[id].map { !$0.mayBeLogged && !$0.origin.isNode } ?? false }
     }
 
-    /// Hands a command to this node in its role as leader. Until the leader has committed an entry of its term
-    /// (`isReady`), commands that may wait for a job or lease stay unsent.
+    /// Hands a command to this node in its role as leader. A command that needs a ready leader stays unsent until then.
     mutating func give(_ id: UInt64, isReady: Bool) -> (command: ClientCommand, waitUntil: MonotonicTime?)? {
         guard let place = commands.index(forKey: id) else { return nil }
         let waitUntil = commands.values[place].waitUntil
-        guard isReady || waitUntil == nil else {
+        guard isReady || !commands.values[place].command.needsReadyLeader else {
             unsent.append(id)
             return nil
         }
@@ -207,6 +206,12 @@ struct OwnedCommands: Sendable {
     }
 
     // MARK: - Sending again
+
+    /// Sends an applied command again soon, unless the leader replies first. Leaders of 0.6.0 and earlier reply only
+    /// then, because they expect this node to answer from its own log.
+    mutating func awaitReply(_ id: UInt64, now: MonotonicTime) {
+        if let place = commands.index(forKey: id) { sendAgain(place, at: now + .milliseconds(50)) }
+    }
 
     private mutating func sendAgain(_ place: Dictionary<UInt64, Owned>.Index, at time: MonotonicTime) {
         if case .sent = commands.values[place].stage { commands.values[place].stage = .sent(resendAt: time) }
