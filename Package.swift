@@ -371,6 +371,11 @@ let wholeTests: [Target] = [
         name: "TestSupport",
         dependencies: ["CPlatform", "Model", "Wire", "EventLoop", "Leases", "Queues", "Client", "Linearizability"],
         path: "Tests/TestSupport"),
+    .target(name: "CTestDefaults", path: "Tests/CTestDefaults"),
+    // The scripts' flags below replace this setting.
+    .target(
+        name: "TestSettings", dependencies: ["CTestDefaults"], path: "Tests/TestSettings",
+        swiftSettings: [.define("PLAIN_SWIFT_TEST")]),
     .executableTarget(name: "differential-driver", dependencies: ["CoterieClient"], path: "Tests/Differential/Driver"),
     .testTarget(name: "ArchitectureTests"),
     .testTarget(
@@ -409,6 +414,7 @@ let simulated: Set = [
     "NodeCore", "ScatterCore", "Linearizability", "Simulator", "ConsensusTests", "ScatterJobs", "PodCore",
 ]
 let testCode: [Target] = tests.flatMap { $0 } + wholeTests + [example]
+for target in testCode where target.type == .test { target.dependencies.append("TestSettings") }
 for target in sources + testCode where hasScriptFlags && target.type != .system {
     let isTestCode = testCode.contains { $0 === target }
     let isSimulated = simulated.contains(target.name)

@@ -5,7 +5,9 @@ import TestSupport
 import Testing
 import Wire
 
-@Suite(.serialized) enum Integration {}
+/// scripts/test names the programs. It also provides what `swift test` lacks: servers, `coterie-static` and a private network.
+@Suite(.serialized, .enabled(if: getenv("COTERIE_BINARIES") != nil, "scripts/test --all runs these tests"))
+enum Integration {}
 
 /// Runs the body with a cluster that is stopped and removed afterwards. When the body throws, the nodes' logs are printed.
 func withCluster(
