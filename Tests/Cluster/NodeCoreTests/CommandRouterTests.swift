@@ -127,6 +127,20 @@ private struct Alone {
         #expect(release(&node, 5) == "b")
     }
 
+    /// On a slow and busy cluster, the leader may never have applied all that might be committed.
+    @Test func aKeptLeaseIsHandedOnWhileCommitsLag() throws {
+        var node = try Alone()
+        acquire(&node, 1, "holder", wait: .zero)
+        acquire(&node, 2, "gone", wait: .milliseconds(200))
+        acquire(&node, 3, "b", wait: .seconds(60))
+        node.run(.milliseconds(200))
+        release(&node, 4)
+        var leading = node.core.router.leading
+        try #require(leading.parked.count == 1 && leading.gathered.isEmpty)
+        #expect(leading.endWaits(node.core.state, isBehindAnswers: true, now: node.now + LeaseWaiters.gap).isEmpty)
+        #expect(leading.gathered.commands.map(\.session.low) == [3])
+    }
+
     @Test func aWaiterWhoseSessionHasMovedOnHoldsNobodyUp() throws {
         var node = try Alone()
         acquire(&node, 1, "holder", wait: .zero)

@@ -1,5 +1,6 @@
 import Consensus
 import Model
+import TestSettings
 import Testing
 
 @testable import NodeCore
@@ -22,7 +23,7 @@ import Testing
     }
 
     /// Afterwards one of the two processes is gone. Whoever still answers has the same state as the leader.
-    @Test(arguments: 0..<40) func afterTheSplitAllWhoAnswerAgree(seed: UInt64) throws {
+    @Test(arguments: seeds(6, bulk: 40)) func afterTheSplitAllWhoAnswerAgree(seed: UInt64) throws {
         var generator = SeededGenerator(seed: seed)
         var number: UInt32 = 0
         var left = try Trio()
@@ -57,5 +58,23 @@ import Testing
         let states = answering().map { whole.cores[$0].encodedState }
         let terms = whole.cores.map { "\($0.raft?.term ?? 0) \($0.raft?.isLeader ?? false) \($0.appliedIndex)" }
         #expect(Set(states).count == 1, "\(answering()), led by \(leader), have different states: \(terms)")
+    }
+
+    /// Gossip may name a copy's address for the leader. The follower must neither refuse the real leader, nor leave it
+    /// unaware of that record.
+    @Test func aFollowerKnowsItsLeaderByTheSourceOfItsHeartbeats() throws {
+        var trio = try Trio()
+        let leader = try #require(trio.leader)
+        var follower = trio.cores[(leader + 1) % 3]
+        let (gossiped, source) = (trio.cores[leader].options.address, SocketAddress.loopback(port: 9))
+        let now = trio.now + .milliseconds(100)
+        trio.cores[leader].handle(.timer, now: now)
+        for case .datagram(let bytes, follower.options.address) in trio.cores[leader].takeEffects()
+        where NodeCore.raftMessage(in: bytes) != nil {
+            follower.handle(.datagram(bytes[...], from: source), now: now)
+        }
+        #expect(follower.follows(Trio.id(leader), at: source) && !follower.follows(Trio.id(leader), at: gossiped))
+        let records = follower.takeEffects().count { if case .datagram(_, source) = $0 { true } else { false } }
+        #expect(records == 1)
     }
 }

@@ -105,14 +105,6 @@ import Testing
         #expect(trio.cores[0].state.queues.job(3)?.state == .ready)
     }
 
-    private func transfer(_ trio: inout Trio, to node: Int) throws {
-        let request = RequestID(connection: 9, channel: UInt32(node))
-        trio.cores[try #require(trio.leader)].handle(
-            .request(request, .admin(["verb": "transfer", "node": .string("n\(node)")]), .operator), now: trio.now)
-        trio.run(.milliseconds(100))
-        try #require(trio.leader == node)
-    }
-
     /// The slow clock is within the voters' tolerance, so its node counts too little downtime.
     @Test func aDelayOutlastsARestartedLeaderWithASlowClock() throws {
         var (trio, _) = try trio()
@@ -123,27 +115,52 @@ import Testing
         let wall = 1_800_000_000_000 + (trio.now - .zero).milliseconds
         trio.cores[slow].handle(.wallClock(UInt64(wall - 1_500)), now: trio.now)
         trio.run(.milliseconds(300))
-        try transfer(&trio, to: slow)
+        try trio.transfer(to: slow)
         _ = trio.ask(.put([NewJob(tube: "t", delayMilliseconds: 1_000, body: [])]), 3, at: slow)
         trio.run(.milliseconds(200))
-        try transfer(&trio, to: first)
+        try trio.transfer(to: first)
         trio.run(.milliseconds(600))
         #expect(trio.cores[first].state.queues.job(3)?.state == .delayed)
         trio.run(.milliseconds(200))
         #expect(trio.cores[first].state.queues.job(3)?.state == .ready)
     }
 
+    /// At level 5 no follower can ask for the leader's time, so the stamps alone must correct it.
+    @Test func aDelayOutlastsTheFirstLeaderAfterARestartOfAll() throws {
+        var trio = try Trio(level: FeatureLevel.clockComparison - 1)
+        _ = trio.put(1, at: 0)
+        trio.run(.milliseconds(100))
+        // This node starts first, so it counts more time since the last entry than the leader will.
+        let early = try #require(trio.leader)
+        trio.down = [0, 1, 2]
+        try trio.start(early)
+        trio.run(.seconds(2))
+        trio.down = [0, 1, 2]
+        for node in 0..<3 where node != early { try trio.start(node) }
+        trio.run(.seconds(3))
+        trio.down = []
+        trio.run(.seconds(1))
+        try #require(trio.leader != early)
+        _ = trio.ask(.put([NewJob(tube: "t", delayMilliseconds: 1_000, body: [])]), 2, at: early)
+        trio.run(.milliseconds(200))
+        try trio.transfer(to: early)
+        trio.run(.milliseconds(600))
+        #expect(trio.cores[early].state.queues.job(2)?.state == .delayed)
+        trio.run(.milliseconds(200))
+        #expect(trio.cores[early].state.queues.job(2)?.state == .ready)
+    }
+
     /// Stamps that arrive late look like those of a slow leader, but must not set the clock back.
     @Test func aFollowerThatCatchesUpLateKeepsTheDueTime() throws {
         var (trio, due) = try trio()
         let first = try #require(trio.leader)
-        try transfer(&trio, to: (first + 1) % 3)
+        try trio.transfer(to: (first + 1) % 3)
         trio.down = [first]
         _ = trio.put(3, at: (first + 1) % 3)
         trio.run(.seconds(1))
         trio.down = []
         trio.run(.seconds(1))
-        try transfer(&trio, to: first)
+        try trio.transfer(to: first)
         try expectReady(at: due, &trio)
     }
 
