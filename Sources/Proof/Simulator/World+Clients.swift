@@ -33,7 +33,7 @@ extension World {
         _ client: SimulatedClient, _ kind: Operation.Kind, waitUntil: MonotonicTime?,
         _ then: @escaping (Ending) throws -> Void
     ) {
-        let timeout = random(3_000_000..<6_000_000)
+        let timeout = latency(3_000_000..<6_000_000)
         let operation = Operation(
             number: nextOperation, kind: kind, askedAt: now, waitUntil: waitUntil,
             deadline: (waitUntil ?? now) + timeout,
@@ -48,7 +48,7 @@ extension World {
         send(operation, of: client)
     }
 
-    private func clientLatency() -> TimeSpan { random(40..<400) }
+    private func clientLatency() -> TimeSpan { latency(40..<400) }
 
     func send(_ operation: Operation, of client: SimulatedClient) {
         guard let connection = client.connection else { return search(client) }
@@ -58,7 +58,7 @@ extension World {
         operation.sentAt = now
         operation.unresolvedSends += 1
         let request = client.request(operation, now: now)
-        if case .command = operation.kind, !isPeaceful, chance(settings.strays) { stray(request, of: client) }
+        if case .command = operation.kind, !isPeaceful, traffic.chance(settings.strays) { stray(request, of: client) }
         guard clientReaches(client.index, connection.host) else { return }
         schedule(after: clientLatency(), .request(connection: connection.id, channel: channel, request))
     }
@@ -66,12 +66,12 @@ extension World {
     /// Delivers a second copy of a command on an abandoned connection: late, to any node, and with no client waiting
     /// for the answer.
     private func stray(_ request: ClientRequest, of client: SimulatedClient) {
-        let host = Int(generator.next() % UInt64(hosts.count))
+        let host = Int(traffic.next() % UInt64(hosts.count))
         guard hosts[host].isUp else { return }
         let id = nextConnection
         nextConnection += 1
         connections[id] = (client.index, host, hosts[host].life)
-        let delay = random(100..<1_400_000)
+        let delay = latency(100..<1_400_000)
         schedule(after: delay, .request(connection: id, channel: 1, request))
         schedule(after: delay + .milliseconds(400), .connectionClosed(connection: id))
     }

@@ -15,9 +15,9 @@ extension World {
         guard !kinds.isEmpty else { return false }
         let leaders = hosts.indices.filter { hosts[$0].core?.raft?.isLeader ?? false }
         let victim =
-            laterGenerator.chance(0.5)
-            ? leaders.last ?? 0 : Int(laterGenerator.next() % UInt64(hosts.count))
-        kinds[Int(laterGenerator.next() % UInt64(kinds.count))](victim)
+            generator.chance(0.5)
+            ? leaders.last ?? 0 : Int(generator.next() % UInt64(hosts.count))
+        kinds[Int(generator.next() % UInt64(kinds.count))](victim)
         return true
     }
 
@@ -25,7 +25,7 @@ extension World {
 
     /// Suspends the machine and its clock, as when a virtual machine migrates to another host.
     func suspend(_ i: Int) {
-        let end = now + .microseconds(Int64(200_000 + laterGenerator.next() % 3_000_000))
+        let end = now + .microseconds(Int64(200_000 + generator.next() % 3_000_000))
         note(24, UInt64(i), text: "suspend \(i) until \(end)")
         statistics.suspensions += 1
         hosts[i].pausedUntil = max(hosts[i].pausedUntil, end)
@@ -35,7 +35,7 @@ extension World {
     /// Makes the node's clock jump ahead.
     private func jumpClock(_ i: Int) {
         let span = TimeSpan.milliseconds(
-            Int64(20 + laterGenerator.next() % (laterGenerator.chance(0.5) ? 400 : 10_000)))
+            Int64(20 + generator.next() % (generator.chance(0.5) ? 400 : 10_000)))
         note(25, UInt64(i), UInt64(span.nanoseconds), text: "clock of \(i) jumps \(span)")
         statistics.clockJumps += 1
         hosts[i].clock.jump(by: span, at: now)
@@ -46,9 +46,9 @@ extension World {
 
     /// Sets a wall clock ahead or back by up to a year, or corrects it.
     func stepWallClock(_ chosen: Int?) {
-        let i = chosen ?? Int(laterGenerator.next() % UInt64(hosts.count))
+        let i = chosen ?? Int(generator.next() % UInt64(hosts.count))
         let sizes: [Int64] = [0, 2_000, 3_600_000, 365 * 86_400_000]
-        let error = sizes[Int(laterGenerator.next() % 4)] * (laterGenerator.chance(0.5) ? 1 : -1)
+        let error = sizes[Int(generator.next() % 4)] * (generator.chance(0.5) ? 1 : -1)
         note(44, UInt64(i), UInt64(bitPattern: error), text: "wall clock of \(i) is off by \(error) ms")
         statistics.wallClockSteps += 1
         hosts[i].wallClockError = error
@@ -84,11 +84,11 @@ extension World {
     private func lie(_ subject: Int) {
         let liars = hosts.indices.filter { $0 != subject && hosts[$0].isUp }
         guard !liars.isEmpty else { return }
-        let liar = liars[Int(laterGenerator.next() % UInt64(liars.count))]
+        let liar = liars[Int(generator.next() % UInt64(liars.count))]
         let isUp = hosts[subject].isUp
-        let choice = laterGenerator.next() % 3
+        let choice = generator.next() % 3
         note(26, UInt64(liar), UInt64(subject), choice, text: "\(liar) lies about \(subject) \(isUp) \(choice)")
-        for hearer in hosts.indices where hearer != subject && laterGenerator.chance(0.7) {
+        for hearer in hosts.indices where hearer != subject && generator.chance(0.7) {
             if isUp, choice == 2, hearer != liar {
                 // An operating system may report a live process as dead, for example if a firewall refused the
                 // connection.
@@ -102,9 +102,9 @@ extension World {
                     lie, about: hosts[subject].id, to: hosts[hearer].id)
             else { continue }
             statistics.lies += 1
-            for _ in 0..<1 + laterGenerator.next() % 2 {
+            for _ in 0..<1 + generator.next() % 2 {
                 schedule(
-                    after: .microseconds(Int64(100 + laterGenerator.next() % 400_000)),
+                    after: .microseconds(Int64(100 + generator.next() % 400_000)),
                     .datagram(from: liar, to: hearer, bytes))
             }
         }
@@ -112,9 +112,9 @@ extension World {
 
     /// May deliver a datagram again, much later.
     func repeatLater(_ bytes: [UInt8], from: Int, to: Int) {
-        guard !isPeaceful, settings.lateGossip > 0, laterGenerator.chance(settings.lateGossip) else { return }
+        guard !isPeaceful, settings.lateGossip > 0, traffic.chance(settings.lateGossip) else { return }
         schedule(
-            after: .microseconds(Int64(50_000 + laterGenerator.next() % 4_000_000)),
+            after: .microseconds(Int64(50_000 + traffic.next() % 4_000_000)),
             .datagram(from: from, to: to, bytes))
     }
 }

@@ -5,16 +5,16 @@ import Wire
 
 extension World {
     func diskStarted(_ i: Int, _ life: Int, _ thread: SimulatedStorage.Thread) {
-        let isSlow = !isPeaceful && settings.diskFaults && chance(0.01)
-        var delay = isSlow ? random(20_000..<250_000) : random(60..<900)
+        let isSlow = !isPeaceful && settings.diskFaults && traffic.chance(0.01)
+        var delay = isSlow ? latency(20_000..<250_000) : latency(60..<900)
         if settings.slowOutgoing, !isPeaceful, isSlowAsOutgoing(i) {
-            delay = .microseconds(Int64(2_000 + laterGenerator.next() % 60_000))
+            delay = .microseconds(Int64(2_000 + traffic.next() % 60_000))
         }
         if i >= settings.fastDisks { delay = delay + settings.syncTime }
         schedule(after: delay, .disk(i, life: life, thread))
         if let doom = hosts[i].doom, doom.life == life, hosts[i].storage?.isWritingLog ?? false {
             hosts[i].doom = nil
-            let part = TimeSpan(nanoseconds: Int64(laterGenerator.next() % UInt64(delay.nanoseconds)))
+            let part = TimeSpan(nanoseconds: Int64(traffic.next() % UInt64(delay.nanoseconds)))
             schedule(after: part, .later { [weak self] in self?.meetDoom(i, doom) })
         }
     }
@@ -26,7 +26,7 @@ extension World {
         else {
             return false
         }
-        return laterGenerator.chance(0.5)
+        return traffic.chance(0.5)
     }
 
     func finishDisk(_ i: Int, _ thread: SimulatedStorage.Thread) throws {

@@ -113,8 +113,9 @@ extension World {
         case .restartIfFailed(let i): if hosts[i].storage?.hasFailed ?? false { restart(i) }
         case .fault:
             guard !isPeaceful else { return }
-            if !lasting.isOverdue { try inject() }
+            generator = faultPlan.fork()
             schedule(after: random(20_000..<settings.faultPause.nanoseconds / 1_000), .fault)
+            if !lasting.isOverdue { try inject() }
         case .peace: beginPeace()
         case .poll: try poll()
         }

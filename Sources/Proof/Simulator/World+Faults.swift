@@ -53,8 +53,8 @@ extension World {
         if settings.hasShortOutages { return cutOffSingletonPod() }
         if settings.hasLongOutages { return cutOffRunningShard() }
         if settings.provokesStaleReads { return provokeStaleRead() }
-        if settings.wallClockSteps { stepWallClock(laterGenerator.chance(0.5) ? leader : nil) }
-        if laterGenerator.chance(0.25), deceive() { return }
+        if settings.wallClockSteps { stepWallClock(generator.chance(0.5) ? leader : nil) }
+        if generator.chance(0.25), deceive() { return }
         let i = Int(generator.next() % UInt64(hosts.count))
         let kind = settings.onlyPausesLeaders ? 9 : generator.next() % 12
         note(11, kind, UInt64(i), text: "fault \(kind) at \(i)")
@@ -89,7 +89,7 @@ extension World {
             split()
         case 6:
             guard settings.partitions, let leader else { return }
-            if settings.cutTransfers, laterGenerator.chance(0.4), transferAndCut(leader) { return }
+            if settings.cutTransfers, generator.chance(0.4), transferAndCut(leader) { return }
             // Isolates the leader, together with some of the clients.
             clientSides = clients.map { _ in Int(generator.next() % 2) }
             isolate(leader)
@@ -105,7 +105,7 @@ extension World {
         case 10:
             guard settings.orders else { return }
             let target = leader ?? i
-            if settings.cutTransfers, let leader, laterGenerator.chance(0.8), transferAndCut(leader) { return }
+            if settings.cutTransfers, let leader, generator.chance(0.8), transferAndCut(leader) { return }
             if chance(0.5) {
                 hosts[target].isStopping = true
                 feed(target, .shutdown)
@@ -133,10 +133,10 @@ extension World {
     /// May turn this crash into one in the middle of a log write. Disks are idle most of the time, so the crash then
     /// waits for the node's next write. Returns false if the caller should crash the node at once.
     private func crashesInWrite(_ i: Int) -> Bool {
-        guard settings.crashesInWrites > 0, laterGenerator.chance(settings.crashesInWrites), hosts[i].isUp else {
+        guard settings.crashesInWrites > 0, generator.chance(settings.crashesInWrites), hosts[i].isUp else {
             return false
         }
-        let doom = (life: hosts[i].life, powered: laterGenerator.chance(0.6))
+        let doom = (life: hosts[i].life, powered: generator.chance(0.6))
         hosts[i].doom = doom
         schedule(
             after: .milliseconds(300),
@@ -148,7 +148,7 @@ extension World {
         guard hosts[i].life == doom.life, hosts[i].isUp, !isPeaceful else { return }
         hosts[i].doom = nil
         crash(i, powered: doom.powered, midWrite: hosts[i].storage?.isWritingLog ?? false)
-        schedule(after: .microseconds(Int64(10_000 + laterGenerator.next() % 600_000)), .start(i))
+        schedule(after: .microseconds(Int64(10_000 + generator.next() % 600_000)), .start(i))
     }
 
     /// Requests a leadership transfer and delays its last message: see ``holdUp(_:at:)``. Returns false if there is no
@@ -157,7 +157,7 @@ extension World {
         let voters = hosts[leader].core?.raft?.configuration.voters ?? []
         let heirs = hosts.indices.filter { $0 != leader && voters.contains(hosts[$0].id) }
         guard !heirs.isEmpty else { return false }
-        let heir = heirs[Int(laterGenerator.next() % UInt64(heirs.count))]
+        let heir = heirs[Int(generator.next() % UInt64(heirs.count))]
         note(23, UInt64(leader), UInt64(heir), text: "transfer from \(leader) to \(heir), to be cut")
         transferCuts.insert(link(leader, heir))
         let order: JSONValue = ["verb": "transfer", "node": .string(hosts[heir].name)]
@@ -172,7 +172,7 @@ extension World {
         deaf.insert(cut)
         links[cut].held.append((.raft, payload))
         schedule(
-            after: .microseconds(450_000 + Int64(laterGenerator.next() % 700_000)),
+            after: .microseconds(450_000 + Int64(generator.next() % 700_000)),
             .later { [weak self] in
                 guard let self, self.deaf.remove(cut) != nil else { return }
                 self.networkChanged()

@@ -29,8 +29,8 @@ extension World {
     func reaches(_ from: Int, _ to: Int) -> Bool { sides[from] == sides[to] && !deaf.contains(link(from, to)) }
 
     private func latency() -> TimeSpan {
-        var delay = 40 + Int64(generator.next() % 300)
-        if !isPeaceful, chance(0.02) { delay += Int64(generator.next() % 100_000) }
+        var delay = 40 + Int64(traffic.next() % 300)
+        if !isPeaceful, traffic.chance(0.02) { delay += Int64(traffic.next() % 100_000) }
         return .microseconds(delay)
     }
 
@@ -42,19 +42,19 @@ extension World {
             if address == World.mirror { reflect(bytes, to: from, from: address) }
             return
         }
-        if !isPeaceful, settings.reflections > 0, laterGenerator.chance(settings.reflections) {
+        if !isPeaceful, settings.reflections > 0, traffic.chance(settings.reflections) {
             reflect(bytes, to: from, from: address)
         }
-        if !isPeaceful, chance(settings.loss) { return }
+        if !isPeaceful, traffic.chance(settings.loss) { return }
         guard limits(from, to).carries(datagram: bytes.count) else { return }
-        let copies = !isPeaceful && chance(settings.duplication) ? 2 : 1
+        let copies = !isPeaceful && traffic.chance(settings.duplication) ? 2 : 1
         for _ in 0..<copies { schedule(after: latency(), .datagram(from: from, to: to, bytes)) }
         repeatLater(bytes, from: from, to: to)
     }
 
     /// The peer's process is gone, but its machine answers: the sender gets an ICMP error.
     func refuseDatagram(from: Int, to: Int) {
-        guard hosts[to].isPowered, hosts[from].isUp, reaches(to, from), chance(0.7) else { return }
+        guard hosts[to].isPowered, hosts[from].isUp, reaches(to, from), traffic.chance(0.7) else { return }
         schedule(after: latency(), .refused(from, life: hosts[from].life, by: to))
     }
 
@@ -97,11 +97,11 @@ extension World {
             + limits(from, to).sendingTime(of: payload.count)
         links[at].lastArrival = arrival
         schedule(at: arrival, .frame(from: from, to: to, epoch: links[at].epoch, kind, payload))
-        guard kind == .raft, !isPeaceful, settings.lateFrames > 0, laterGenerator.chance(settings.lateFrames) else {
+        guard kind == .raft, !isPeaceful, settings.lateFrames > 0, traffic.chance(settings.lateFrames) else {
             return
         }
         let delay = TimeSpan.microseconds(
-            Int64(500 + laterGenerator.next() % (laterGenerator.chance(0.5) ? 5_000 : 1_500_000)))
+            Int64(500 + traffic.next() % (traffic.chance(0.5) ? 5_000 : 1_500_000)))
         schedule(at: arrival + delay, .lateFrame(from: hosts[from].id, to: to, life: hosts[to].life, payload))
     }
 
@@ -116,7 +116,7 @@ extension World {
         let fits: Bool = streams(payload.count, from: from, to: to, inSmallSegments: links[at].hasSmallSegments)
         guard reaches(from, to), fits, links[at].held.isEmpty else {
             if links[at].held.isEmpty {
-                schedule(after: random(100_000..<1_500_000), .linkTimeout(from: from, to: to, epoch: epoch))
+                schedule(after: latency(100_000..<1_500_000), .linkTimeout(from: from, to: to, epoch: epoch))
             }
             links[at].held.append((kind, payload))
             return

@@ -103,20 +103,20 @@ extension World {
         guard host.isUp else { return }
         host.core?.handle(input, now: host.localTime(now))
         // After a pause, a real process handles its backlog over several turns of the loop.
-        if host.pausedUntil == now, chance(0.3) { turnEnds = i }
+        if host.pausedUntil == now, traffic.chance(0.3) { turnEnds = i }
         guard !host.isFlushScheduled else { return }
         host.isFlushScheduled = true
-        schedule(after: random(1..<40), .flush(i, life: host.life))
+        schedule(after: latency(1..<40), .flush(i, life: host.life))
     }
 
     func flush(_ i: Int) throws {
         let host = hosts[i]
         host.isFlushScheduled = false
         guard var effects = host.core?.takeUrgentEffects() else { return }
-        if host.core?.hasBacklog ?? false, chance(0.3) {
+        if host.core?.hasBacklog ?? false, traffic.chance(0.3) {
             // Give the disk time to write, and other inputs time to arrive, before committed entries are applied.
             host.isFlushScheduled = true
-            schedule(after: random(1..<2_000), .flush(i, life: host.life))
+            schedule(after: latency(1..<2_000), .flush(i, life: host.life))
         } else {
             effects += host.core?.takeEffects() ?? []
         }

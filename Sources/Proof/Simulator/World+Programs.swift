@@ -101,7 +101,7 @@ extension World {
         }
     }
 
-    private func isLarge() -> Bool { settings.largeBodies > 0 && laterGenerator.chance(settings.largeBodies) }
+    private func isLarge() -> Bool { settings.largeBodies > 0 && traffic.chance(settings.largeBodies) }
 
     private func reserve(_ client: SimulatedClient) {
         guard client.active < 2, client.jobsInHand < 4, !stragglersAreIn || oracle.replica.jobCount > 0 else { return }

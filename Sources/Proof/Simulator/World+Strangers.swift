@@ -13,9 +13,9 @@ extension World {
     func reflect(_ bytes: [UInt8], to i: Int, from address: SocketAddress) {
         let life = hosts[i].life
         // Half of the reflections arrive before the real answer.
-        let longest: UInt64 = laterGenerator.chance(0.5) ? 30 : 2_000
+        let longest: UInt64 = traffic.chance(0.5) ? 30 : 2_000
         schedule(
-            after: .microseconds(Int64(5 + laterGenerator.next() % longest)),
+            after: .microseconds(Int64(5 + traffic.next() % longest)),
             .later { [weak self] in try self?.hearsItself(i, life, bytes, from: address) })
     }
 

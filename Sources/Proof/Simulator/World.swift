@@ -32,10 +32,12 @@ public final class World {
     /// Hash over all steps. Equal for equal seeds.
     public internal(set) var traceDigest: UInt64 = 0xCBF2_9CE4_8422_2325
 
+    /// Draws the set-up, the details of faults, and what simulated programs do.
     var generator: SeededGenerator
-    /// A separate generator for faults that were added later, so that older seeds still give the same run when these
-    /// faults are switched off.
-    var laterGenerator: SeededGenerator
+    /// Seeds ``generator`` again before each fault, so that the times and kinds of faults depend on nothing else.
+    var faultPlan: SeededGenerator
+    /// Draws the latency and the fate of each message, write and turn, whose numbers change with the product.
+    var traffic: SeededGenerator
     var queue = EventQueue<Event>()
     var hosts: [SimulatedHost] = []
     var clients: [SimulatedClient] = []
@@ -80,7 +82,8 @@ public final class World {
         let settings = settings ?? WorldSettings(seed: seed)
         self.settings = settings
         generator = SeededGenerator(seed: seed)
-        laterGenerator = SeededGenerator(seed: seed ^ 0x6C61_7465_7220_6F6E)
+        faultPlan = generator.fork()
+        traffic = generator.fork()
         let n = settings.nodes
         let machines = settings.copies > 0 ? n + 1 : n
         sides = Array(repeating: 0, count: machines)
@@ -89,7 +92,7 @@ public final class World {
         for i in 0..<n {
             let expect = i < settings.founders ? settings.expect : 0
             let most = settings.clockDrift
-            let drift = most == 0 ? 0 : Int64(laterGenerator.next() % UInt64(2 * most + 1)) - most
+            let drift = most == 0 ? 0 : Int64(generator.next() % UInt64(2 * most + 1)) - most
             hosts.append(SimulatedHost(index: i, expect: expect, seed: seed, drift: drift, generator: &generator))
         }
         if settings.copies > 0 {
@@ -167,6 +170,10 @@ public final class World {
 
     func random(_ range: Range<Int64>) -> TimeSpan {
         .microseconds(range.lowerBound + Int64(generator.next() % UInt64(range.upperBound - range.lowerBound)))
+    }
+
+    func latency(_ microseconds: Range<Int64>) -> TimeSpan {
+        .microseconds(microseconds.lowerBound + Int64(traffic.next() % UInt64(microseconds.count)))
     }
 
     func chance(_ probability: Double) -> Bool { generator.chance(probability) }

@@ -170,9 +170,8 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
         }
     }
 
-    /// The same settings without the kinds of faults that were added to the simulator later. With them, seeds that once
-    /// revealed bugs still give the same runs.
-    public func withoutLaterFaults() -> WorldSettings {
+    /// The same settings without wrong clocks, false gossip, late messages and the faults that aim at one moment.
+    public func withBasicFaults() -> WorldSettings {
         var settings = self
         settings.lateFrames = 0
         settings.cutTransfers = false
@@ -226,7 +225,7 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
         settings.duplication = 0
         settings.strays = 0
         settings.damage = .none
-        settings = settings.withoutLaterFaults()
+        settings = settings.withBasicFaults()
         settings.onlyPausesLeaders = false
         settings.chaos = .seconds(600)
         return settings

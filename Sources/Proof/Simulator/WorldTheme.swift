@@ -58,7 +58,7 @@ extension WorldSettings {
         case .strangers: reflections = 0.5
         case .workloads, .singletonPods: break
         case .slowDisks:
-            self = withoutLaterFaults()
+            self = withBasicFaults()
             (syncTime, fastDisks) = (.milliseconds(seed % 2 == 0 ? 200 : 400), seed % 3 == 0 ? 1 : 0)
             nodes = 3
             expect = 3
@@ -83,7 +83,7 @@ extension WorldSettings {
         case .lasting: keepFaults(seed)
         case .unequalDisks: makeDisksUnequal(seed)
         case .locks:
-            self = withoutLaterFaults()
+            self = withBasicFaults()
             resignations = true
             vanishing = 0.1
             clockDrift = 20_000
@@ -232,7 +232,7 @@ extension WorldSettings {
     /// Sets up a simulation whose only faults are copied nodes and slow answers. If nodes fell silent or the network
     /// were split, a node and its copy could both vote.
     private mutating func copyNodes() {
-        self = withoutLaterFaults()
+        self = withBasicFaults()
         nodes = max(nodes, 3)
         expect = 3
         founders = 3

@@ -2,6 +2,7 @@ import Consensus
 import Model
 import Protocol
 import Queues
+import TestSettings
 import Testing
 import Wire
 
@@ -79,7 +80,7 @@ import Wire
     }
 
     /// Any disks forget any number of entries, twice. Whoever still answers has the same state as the leader.
-    @Test(arguments: 0..<60) func whateverDisksForgetAllWhoAnswerAgree(seed: UInt64) throws {
+    @Test(arguments: seeds(6, bulk: 60)) func whateverDisksForgetAllWhoAnswerAgree(seed: UInt64) throws {
         var generator = SeededGenerator(seed: seed)
         func draw(_ count: Int) -> Int { Int(generator.next() % UInt64(count)) }
         var trio = try Trio()

@@ -58,4 +58,17 @@ import Testing
         #expect(worlds[0].traceDigest == worlds[2].traceDigest)
         #expect(worlds[0].traceDigest != worlds[1].traceDigest)
     }
+
+    @Test(arguments: [3, 8, 14]) func furtherMessagesMoveNoFault(seed: UInt64) throws {
+        let faults = try [0, 0.2].map { duplication in
+            var settings = WorldSettings.short(seed: seed)
+            (settings.duplication, settings.faultPause) = (duplication, .milliseconds(150))
+            let world = World(seed: seed, settings: settings)
+            var lines: [String] = []
+            world.onTrace = { if $0.drop(while: \.isNumber).hasPrefix(" fault ") { lines.append($0) } }
+            try world.run()
+            return lines
+        }
+        #expect(faults[0].count >= 2 && faults[0] == faults[1])
+    }
 }

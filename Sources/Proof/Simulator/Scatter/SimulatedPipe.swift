@@ -28,8 +28,8 @@ extension World {
         guard pipe.onMessage != nil else { return }
         pipe.underWay.append(message)
         guard pipe.underWay.count == 1 else { return }
-        let isSlow: Bool = pipe.from != pipe.to && chance(0.1)
-        deliver(pipe, after: isSlow ? random(1_000..<(isCalm ? 10_000 : 100_000)) : random(40..<400))
+        let isSlow: Bool = pipe.from != pipe.to && traffic.chance(0.1)
+        deliver(pipe, after: isSlow ? latency(1_000..<(isCalm ? 10_000 : 100_000)) : latency(40..<400))
     }
 
     private func deliver<Message>(_ pipe: SimulatedPipe<Message>, after delay: TimeSpan) {
