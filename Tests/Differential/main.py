@@ -31,6 +31,7 @@ from trial import Trial
 AMBIGUOUS_SHARE = 0.1
 #: The seeds of a default run include all of `generator.SCHEDULE`, and each oddity.
 DEFAULT_CASES = 140
+SHORT_SEEDS = sorted({*range(1, 41), *generator.SCHEDULE})
 
 
 def parse_options():
@@ -38,6 +39,7 @@ def parse_options():
     parser.add_argument("--seed", type=int, default=1, help="that of the first case (default 1)")
     parser.add_argument("--cases", type=int, help=f"default {DEFAULT_CASES}, or 50 with --uploads")
     parser.add_argument("--only", type=int, nargs="+", metavar="SEED", help="only these cases")
+    parser.add_argument("--short", action="store_true", help=f"only the fixed jobs and {len(SHORT_SEEDS)} cases, with each kind of fault")
     parser.add_argument("--scenarios", action="store_true", help="only the fixed jobs that compare all clients; a default run includes them")
     parser.add_argument("--chains", type=int, metavar="N", help="only so many long chains of jobs, with room and then with a full budget")
     parser.add_argument("--earlier", type=program_directory, metavar="DIR", help="with --chains: these programs store the sources, before an upgrade")
@@ -117,8 +119,9 @@ def run_all_chains(options, unknown_options):
 def run_trials(options, unknown_options):
     """Returns the trials, and the problems of the scenarios: None if they did not run."""
     count = 0 if options.scenarios else options.cases or (50 if options.uploads else DEFAULT_CASES)
-    trials = [Trial(seed, options.uploads) for seed in options.only or range(options.seed, options.seed + count)]
-    if count and not options.only:
+    chosen = SHORT_SEEDS if options.short else options.only
+    trials = [Trial(seed, options.uploads) for seed in chosen or range(options.seed, options.seed + count)]
+    if count and not chosen:
         print(f"seeds {options.seed} to {options.seed + count - 1}", flush=True)
     with cluster.running(options.programs) as (directory, nodes):
         site = site_of(options, directory, unknown_options, cluster.mount_gates())
@@ -136,9 +139,9 @@ def run_trials(options, unknown_options):
 
 
 def gaps(trials, options, unknown_options):
-    """What a run of CI's seeds, or of a whole round, has failed to reach."""
+    """What a default run, or a whole round, has failed to reach."""
     is_whole = options.cases >= generator.ROUND if options.cases else options.seed == 1
-    if not is_whole or options.only or options.scenarios or options.uploads:
+    if not is_whole or options.short or options.only or options.scenarios or options.uploads:
         return []
     events = sum((trial.events for trial in trials), Counter())
     missing = {

@@ -1,5 +1,6 @@
 import Glibc
 import Model
+import TestSettings
 import Testing
 
 enum ProcessEnvironment {
@@ -17,7 +18,7 @@ enum ProcessEnvironment {
     }
 
     /// Each committed entry has an intact copy. So nothing may be lost, and all nodes must be whole again at the end.
-    @Test(arguments: 0..<6)
+    @Test(arguments: TestSettings.seeds(2, bulk: 6))
     func damageToAMinorityHealsAndLosesNothing(block: UInt64) throws {
         var damages = 0
         for seed in seeds(block: block, from: 0) {
@@ -37,7 +38,7 @@ enum ProcessEnvironment {
 
     /// Any number of nodes may be damaged. Then the cluster may stay without a leader, but must never give a wrong
     /// answer.
-    @Test(arguments: 0..<4)
+    @Test(arguments: TestSettings.seeds(1, bulk: 4))
     func damageToAnyNumberOfNodesNeverGivesAWrongAnswer(block: UInt64) throws {
         for seed in seeds(block: block, from: 100_000) {
             var world: RaftWorld?

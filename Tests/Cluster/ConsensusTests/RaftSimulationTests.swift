@@ -1,4 +1,5 @@
 import Model
+import TestSettings
 import Testing
 
 /// Random faults in a simulated cluster; see ``RaftWorld``.
@@ -6,7 +7,7 @@ import Testing
     /// To replay a failure, run `try RaftWorld(seed: n).run()` with the SEED in its message.
     @Test(arguments: 0..<10)
     func noFaultBreaksAnInvariantAndPeaceHeals(block: UInt64) throws {
-        for seed in block * 12..<(block + 1) * 12 {
+        for seed in seeds(2, bulk: 12, from: block * 12) {
             var world: RaftWorld?
             do {
                 let made = try RaftWorld(seed: seed)

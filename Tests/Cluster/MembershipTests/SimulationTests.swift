@@ -1,11 +1,12 @@
 import Model
+import TestSettings
 import Testing
 
 @testable import Membership
 
 /// Whole clusters in virtual time. The message of a failure contains the seed, which repeats the run exactly.
 @Suite struct SimulationTests {
-    static let seeds = Array(UInt64(1)...50)
+    static let seeds = Array(TestSettings.seeds(4, bulk: 50, from: 1))
 
     private func settled(_ count: Int, seed: UInt64, loss: Double = 0, within: TimeSpan = .seconds(5)) -> GossipWorld {
         var world = GossipWorld(count, seed: seed, loss: loss)
@@ -70,7 +71,7 @@ import Testing
         #expect(world.count(.dead) == 7 + 6, "seed \(seed)")
     }
 
-    @Test(arguments: [UInt64(1), 2, 3]) func sixtyFourJoinAtOnceThroughOneSeed(seed: UInt64) {
+    @Test(arguments: TestSettings.seeds(1, bulk: 3, from: 1)) func sixtyFourJoinAtOnceThroughOneSeed(seed: UInt64) {
         var world = settled(64, seed: seed, within: .seconds(3))
         world.kill(9)
         #expect(world.run(upTo: .seconds(4)) { $0.everyone(sees: 9, as: .dead) } != nil, "seed \(seed)")
@@ -167,7 +168,9 @@ import Testing
         #expect(world.count(.dead) == 0, "seed \(seed)")
     }
 
-    @Test(arguments: [UInt64(1), 2]) func sixtyFourWithATenthLostAgreeAndKillNobody(seed: UInt64) {
+    @Test(arguments: TestSettings.seeds(1, bulk: 2, from: 1)) func sixtyFourWithATenthLostAgreeAndKillNobody(
+        seed: UInt64
+    ) {
         var world = settled(64, seed: seed, loss: 0.1, within: .seconds(10))
         world.run(for: .seconds(15))
         #expect(world.count(.dead) == 0, "seed \(seed)")

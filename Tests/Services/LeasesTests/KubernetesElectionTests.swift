@@ -1,6 +1,7 @@
 // Elections that a Lease of Kubernetes decides: several candidates, an API server that loses and delays requests and answers, and clocks that
 // disagree.
 import Model
+import TestSettings
 import Testing
 import Wire
 
@@ -217,7 +218,7 @@ private struct World {
         #expect(world.leaders.first?.token == 2)
     }
 
-    @Test(arguments: 0..<40 as Range<UInt64>)
+    @Test(arguments: seeds(6, bulk: 40))
     func neverTwoLeadersAndTokensOnlyGrow(seed: UInt64) {
         var world = World(4, seed: seed)
         world.loss = 0.2

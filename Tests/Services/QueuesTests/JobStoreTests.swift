@@ -1,6 +1,7 @@
 // Tests of the memory layout of jobs: bodies share the payload that brought them, and memory is released as soon as no
 // job needs it.
 import Model
+import TestSettings
 import Testing
 import Wire
 
@@ -100,8 +101,9 @@ import Wire
         #expect(machine.store.bodies.heldBytes == 0)
     }
 
-    @Test(arguments: 0..<20) func `whatever comes and goes, no more than twice the bodies is kept`(seed: UInt64) throws
-    {
+    @Test(arguments: seeds(3, bulk: 20)) func `whatever comes and goes, no more than twice the bodies is kept`(
+        seed: UInt64
+    ) throws {
         var generator = SeededGenerator(seed: seed)
         func number(_ bound: Int) -> Int { Int.random(in: 0..<bound, using: &generator) }
         var machine = QueueMachine()
@@ -135,7 +137,8 @@ import Wire
         #expect(machine.store.bodies.heldBytes == 0)
     }
 
-    @Test(arguments: 0..<10) func `the index of jobs finds what a dictionary finds, in order`(seed: UInt64) {
+    @Test(arguments: seeds(3, bulk: 10)) func `the index of jobs finds what a dictionary finds, in order`(seed: UInt64)
+    {
         var generator = SeededGenerator(seed: seed)
         var index = JobIndex()
         var expected: [UInt64: JobStore.Slot] = [:]

@@ -1,6 +1,7 @@
 // Random tests of ``QueueMachine``: its answers must agree with ``NaiveQueue``, also after a snapshot was written and
 // read, and damaged bytes must not crash it.
 import Model
+import TestSettings
 import Testing
 import Wire
 
@@ -76,7 +77,9 @@ private func decoded(_ bytes: [UInt8]) throws -> QueueMachine {
 }
 
 @Suite struct QueueRandomTests {
-    @Test(arguments: 0..<40) func `random histories have the naive queue's answers, across snapshots`(seed: UInt64)
+    @Test(arguments: seeds(8, bulk: 40)) func `random histories have the naive queue's answers, across snapshots`(
+        seed: UInt64
+    )
         throws
     {
         var source = CommandSource(generator: SeededGenerator(seed: seed))
@@ -192,7 +195,9 @@ private func decoded(_ bytes: [UInt8]) throws -> QueueMachine {
         }
     }
 
-    @Test(arguments: 0..<8) func `damaged bytes are refused or make a machine that works`(seed: UInt64) throws {
+    @Test(arguments: seeds(2, bulk: 8)) func `damaged bytes are refused or make a machine that works`(seed: UInt64)
+        throws
+    {
         var source = CommandSource(generator: SeededGenerator(seed: seed))
         var machine = QueueMachine()
         for index in UInt64(1)...60 {

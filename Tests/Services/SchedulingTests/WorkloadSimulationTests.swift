@@ -1,5 +1,6 @@
 import Model
 import Scheduling
+import TestSettings
 import Testing
 import Wire
 
@@ -69,7 +70,7 @@ import Wire
     }
 
     /// Three of four runs have the rules of a Deployment, of a StatefulSet, or of a Deployment whose pods are not to overlap.
-    @Test(arguments: 1...24 as ClosedRange<UInt64>)
+    @Test(arguments: seeds(6, bulk: 24, from: 1))
     func noStepBreaksThePromiseAndAllComesRight(seed: UInt64) throws {
         var run = Run(generator: SeededGenerator(seed: seed))
         run.web.definition.rules =
