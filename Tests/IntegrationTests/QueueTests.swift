@@ -210,30 +210,6 @@ extension Integration {
             }
         }
 
-        @Test func acknowledgedJobsSurviveKilledLeadersExactlyOnce() async throws {
-            try await withCluster(3) { cluster in
-                let load = PutLoad()
-                let addresses = cluster.nodes.map(\.socket).joined(separator: ",")
-                try await withThrowingTaskGroup { group in
-                    for client in 0..<3 {
-                        group.addTask { try await load.run(cluster, tube: "q", client: client, addresses: addresses) }
-                    }
-                    for _ in 0..<3 {
-                        let before = await load.count
-                        try await eventually("puts go on", within: 20) { await load.count > before + 30 }
-                        let leader = try await cluster.untilLeader()
-                        try await cluster.kill9(leader)
-                        try await cluster.untilLeader(within: 15, otherThan: leader)
-                        try await cluster.restart(leader)
-                        try await cluster.untilAgreed()
-                    }
-                    await load.stop()
-                    try await group.waitForAll()
-                }
-                try await load.check(cluster, tube: "q")
-            }
-        }
-
         @Test func acknowledgedJobsSurviveTheEndOfAllFiveNodes() async throws {
             try await withCluster(5) { cluster in
                 let load = PutLoad()

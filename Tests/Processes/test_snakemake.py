@@ -6,6 +6,7 @@ import subprocess
 import sys
 import sysconfig
 
+import pytest
 import stand_ins
 from cluster import REPOSITORY, Client, isolate_mounts, until, workspace
 
@@ -77,6 +78,7 @@ def finish(process, code=0):
     return output
 
 
+@pytest.mark.long
 def test_snakemakes_own_workflows_pass(programs):
     """Snakemake's tests for executor plugins, on an ordinary user's `coterie up`."""
     isolate_mounts()

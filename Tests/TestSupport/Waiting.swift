@@ -16,7 +16,7 @@ public func rounds(_ count: Int) -> Int {
 /// Asks again and again until the body returns a value. What it throws meanwhile counts as "not yet" and is told at the end.
 @discardableResult
 public func eventually<Value>(
-    _ what: String, within seconds: Double = 20, every interval: Double = 0.05, _ body: () async throws -> Value?
+    _ what: String, within seconds: Double = 20, every interval: Double? = nil, _ body: () async throws -> Value?
 ) async throws -> Value {
     let start = ContinuousClock.now
     var last = ""
@@ -28,13 +28,15 @@ public func eventually<Value>(
         guard ContinuousClock.now - start < .seconds(seconds * timeout) else {
             throw TestFailure("not within \(seconds * timeout) s: \(what)\(last)")
         }
-        try await Task.sleep(for: .seconds(interval))
+        // Most bodies start a program, so a long wait asks less often, and leaves the CPU to what it waits for.
+        let pause: Duration = min(max(.milliseconds(50), (ContinuousClock.now - start) / 5), .milliseconds(300))
+        try await Task.sleep(for: interval.map { .seconds($0) } ?? pause)
     }
 }
 
 /// As ``eventually(_:within:every:_:)``, for conditions.
 public func eventually(
-    _ what: String, within seconds: Double = 20, every interval: Double = 0.05, _ body: () async throws -> Bool
+    _ what: String, within seconds: Double = 20, every interval: Double? = nil, _ body: () async throws -> Bool
 ) async throws {
     let _: Bool = try await eventually(what, within: seconds, every: interval) { try await body() ? true : nil }
 }

@@ -29,6 +29,8 @@ PasswordAuthentication no
 PidFile none
 Subsystem sftp internal-sftp
 """
+#: OpenSSH's default algorithms would take a third of a test's CPU time.
+CHEAP_ALGORITHMS = "KexAlgorithms curve25519-sha256\nCiphers aes128-gcm@openssh.com\n"
 
 
 def run(*words: object) -> None:
@@ -100,7 +102,7 @@ def make_home(home: Path) -> None:
         run("chown", "--recursive", f"{number}:{number}", home / user)
 
 
-def configure(host: Host, names: str, number: int) -> None:
+def configure(host: Host, names: str, number: int, algorithms: str) -> None:
     run("ip", "link", "add", f"port{number}", "type", "veth", "peer", "name", "eth0", "netns", host.pid)
     run("ip", "link", "set", f"port{number}", "master", "lab", "up")
     run("nsenter", "--target", host.pid, "--net", "sh", "-ec",
@@ -109,7 +111,7 @@ def configure(host: Host, names: str, number: int) -> None:
         "etc/hosts": names,
         "etc/passwd": "".join(f"{user}:*:{uid}:{uid}::/home/{user}:/bin/bash\n" for user, uid in ACCOUNTS.items()),
         "etc/group": "".join(f"{user}:x:{uid}:\n" for user, uid in ACCOUNTS.items()),
-        "etc/lab-sshd": SSHD,
+        "etc/lab-sshd": SSHD + algorithms,
     }
     for path, text in added.items():
         with Path(f"/proc/{host.pid}/root", path).open("a") as file:
@@ -119,7 +121,7 @@ def configure(host: Host, names: str, number: int) -> None:
 
 
 @contextlib.contextmanager
-def lab(systems: Mapping[str, list[str] | None]) -> Iterator[tuple[Path, list[Host]]]:
+def lab(systems: Mapping[str, list[str] | None], algorithms: str = CHEAP_ALGORITHMS) -> Iterator[tuple[Path, list[Host]]]:
     """Yields the shared home and a host for each name: on these layers of fresh_system, or else on this machine's own files."""
     isolate()
     with workspace() as directory, contextlib.ExitStack() as stack:
@@ -132,7 +134,7 @@ def lab(systems: Mapping[str, list[str] | None]) -> Iterator[tuple[Path, list[Ho
             pid = (stack.enter_context(System(layers, [("rw", str(home), "/home")], network=False)).pid if layers
                    else start_with_own_files(directory / name, stack))
             hosts.append(Host(name, addresses[name], pid))
-            configure(hosts[-1], "".join(f"{address} {name}\n" for name, address in addresses.items()), pid)
+            configure(hosts[-1], "".join(f"{address} {name}\n" for name, address in addresses.items()), pid, algorithms)
         yield home, hosts
 
 

@@ -41,7 +41,7 @@ LINES = [Line(f"hosts, {job}, time / parallel over ssh", f"hosts coterie {job} s
 
 
 def measure(programs: Path, size: int, rounds: int) -> Iterator[tuple[str, float]]:
-    with lab(dict.fromkeys(["desk", "lab1", "lab2", "lab3"])) as (home, (desk, *_)):
+    with lab(dict.fromkeys(["desk", "lab1", "lab2", "lab3"]), algorithms="") as (home, (desk, *_)):
         install_programs(programs, home)
         # Its greeting would end up in the output of parallel.
         (home / "ada/.bashrc").unlink()

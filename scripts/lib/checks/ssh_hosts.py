@@ -110,7 +110,7 @@ def main() -> None:
     layers = [with_packages(debian(suite), "ssh-host", HOST_PACKAGES) for suite in ("bullseye", "bookworm", "trixie")]
     layers[0] = with_packages(layers[0], "libraries", OLDEST_PACKAGES)
     systems = {"desk": with_packages(layers[1], "slurm", SLURM_PACKAGES)} | {f"lab{number}": own for number, own in enumerate(layers, 1)}
-    with lab(systems) as (homes, (desk, *hosts)):
+    with lab(systems, algorithms="") as (homes, (desk, *hosts)):
         home = homes / next(iter(ACCOUNTS))
         shutil.copytree(package, home / "package")
         use_directory(hosts[0])
