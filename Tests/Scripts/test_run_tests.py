@@ -45,6 +45,9 @@ def run(tests, code=0, strict=False, expected_skips="", arguments=(), build_stat
             (root / name).mkdir(parents=True)
         (root / "Tests/expected-skips.txt").write_text(expected_skips)
         (root / "Tests/Processes/test_one.py").touch()
+        (root / "Tests/everyday.txt").touch()
+        (root / "progress").write_text("all\nLint\nDemo\n")
+        (root / "everyday").write_text("everyday\n")
         (root / ".build/build-tests.log").write_text("A.swift:1:1: error: no such module\n")
         (root / "events").write_text("".join(json.dumps({"payload": record}) + "\n" for record in records))
         for name, text in (("program", PROGRAM), ("scripts/test-python", PYTEST), ("scripts/check", DIFFERENTIAL)):
@@ -72,10 +75,10 @@ class Summary(unittest.TestCase):
         self.assertEqual(run([PASS], code=23), (1, "1 passed, 1 failed, 0 skipped"))
 
     def test_the_tests_in_python_count_too(self):
-        self.assertEqual(run([PASS], arguments=["--python"]), (1, "2 passed, 4 failed, 1 skipped"))
+        self.assertEqual(run([PASS], arguments=["--progress", "progress", "--build-status", "/dev/stdin"], build_status="built\n"), (1, "2 passed, 4 failed, 1 skipped"))
 
     def test_swift_tests_run_only_if_they_have_compiled(self):
-        arguments = ["--build-status", "/dev/stdin"]
+        arguments = ["--progress", "everyday", "--build-status", "/dev/stdin"]
         self.assertEqual(run([PASS, PASS], arguments=arguments, build_status="built\n"), (0, "2 passed, 0 failed, 0 skipped"))
         self.assertEqual(run([PASS, PASS], arguments=arguments), (1, "0 passed, 1 failed, 0 skipped"))
 
