@@ -33,7 +33,14 @@ def test_options_without_a_name_go_to_the_basic_benchmark():
 
 
 def test_every_check_is_run_by_ci_the_release_check_or_the_soak():
-    in_ci = re.findall(r'"scripts/check", "([\w-]+)"', (SCRIPTS / "lib/run_tests.py").read_text())
+    in_ci = re.findall(r'"scripts/check", "([\w-]+)"', (SCRIPTS / "lib/suite_groups.py").read_text())
     commands = [step.command for check in (release, soak) for area in check.AREAS.values() for step in area.values()]
     in_steps = [command.split()[1] for command in commands if command.startswith("scripts/check ")]
     assert {"release", "soak", *in_ci, *in_steps} == set(dispatch.COMMANDS["check"])
+
+
+def test_the_soak_draws_seeds_for_every_theme_of_the_manual():
+    table = (SCRIPTS.parent / "docs/internals/simulation.md").read_text().partition("| themes |")[2].partition("\n\n")[0]
+    documented = {theme for row in table.splitlines()[2:] for theme in re.findall("`(.+?)`", row.split("|")[1])}
+    commands = " ".join(step.command for step in soak.AREAS["cores"].values())
+    assert documented and set(re.findall(r"--theme (\S+) --from \{seed}", commands)) == documented

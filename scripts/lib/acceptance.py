@@ -98,22 +98,21 @@ def record(tally: Tally, name: str, check: Callable[[], None]) -> None:
         note(f"   ✔ {name} ({time.monotonic() - started:.0f} s)")
 
 
-def run(work: Path, build: Path, tally: Tally, *, only_package: bool = False) -> None:
+def run(work: Path, build: Path, tally: Tally) -> None:
     """`build` is a .build directory in which scripts/build-release and scripts/package have run."""
     note("== Acceptance checks")
     record(tally, "licence notices", lambda: check_notices(build / "package"))
     server_layers = with_packages(debian(), "servers", acceptance_patterns.SERVER_PACKAGES)
     make_images(work / "images", server_layers)
     installations = [("package", "root", installed(debian(), build, f"{APT_INSTALL} /mnt/build/package/*.deb nftables >/dev/null"))]
-    if not only_package:
-        bare = with_packages(debian(), "tarball", TARBALL_PACKAGES)
-        libraries = with_packages(debian(), "libraries", SOURCE_BUILD_PACKAGES)
-        unpack = "tar -xf /mnt/build/package/*.tar.xz -C /usr/local --strip-components=1 && useradd user"
-        installations += [
-            ("tarball", "user", installed(bare, build, unpack)),
-            ("Dockerfile", "root", dockerfile.build(str(work), ROOT, str(build / "package"))),
-            ("source build", "root", installed(libraries, build, "ln -s /mnt/build/release/coterie /usr/local/bin")),
-        ]
+    bare = with_packages(debian(), "tarball", TARBALL_PACKAGES)
+    libraries = with_packages(debian(), "libraries", SOURCE_BUILD_PACKAGES)
+    unpack = "tar -xf /mnt/build/package/*.tar.xz -C /usr/local --strip-components=1 && useradd user"
+    installations += [
+        ("tarball", "user", installed(bare, build, unpack)),
+        ("Dockerfile", "root", dockerfile.build(str(work), ROOT, str(build / "package"))),
+        ("source build", "root", installed(libraries, build, "ln -s /mnt/build/release/coterie /usr/local/bin")),
+    ]
     binds = [("ro", str(build), "/mnt/build"), ("ro", str(work / "images"), "/mnt/images")]
     for name, user, installation in installations:
         with installation as layers, System(layers, binds, network=False) as system:

@@ -27,7 +27,9 @@ CLONE = "/root/coterie"
 # The longest that one command may take: on a page, and in a clone, where it may build and test everything.
 ON_A_PAGE, IN_A_CLONE = 300, 4800
 # Its build is not sensitive to load, so the package and the pages are checked meanwhile.
-TESTS = "scripts/test"
+ALL_TESTS = "scripts/test --all"
+#: The pages whose commands for a clone build and test it.
+TESTING_PAGES = ["README.md", "CONTRIBUTING.md"]
 BEGUN = time.monotonic()
 ENDING_LINES = 45
 
@@ -127,14 +129,18 @@ class Results:
         for line in itertools.chain(*self.endings[-3:]):
             note(line[:300])
         commands = Tally(self.good, len(self.bad))
-        note(f"== Tests: {self.tests}\n== Acceptance checks: {self.checks}")
+        note(f"== Tests: {self.tests}" + f"\n== Acceptance checks: {self.checks}" * (self.checks != Tally()))
         total = self.tests + self.checks + commands + Tally(failed=0 if is_complete else 1)
         note(str(total))
         return 1 if total.failed else 0
 
 
 def all_pages():
-    return ["README.md", "cluster-configs/README.md"] + sorted(glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True))
+    return [*TESTING_PAGES, "cluster-configs/README.md"] + sorted(glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True))
+
+
+def start_pages() -> list[str]:
+    return [name for name in all_pages() if name in TESTING_PAGES or name.startswith("docs/start/")]
 
 
 def read(names):
@@ -184,36 +190,45 @@ def in_background(results, task):
         results.add(own)
 
 
+def enabled_services(system: System) -> set[str]:
+    """What starts at boot, apart from the units of systemd itself."""
+    links = [link for pattern in ("systemd/system/*.wants/*", "rc[2-5].d/S*") for link in glob.glob(system.path("/etc/" + pattern))]
+    return {name for name in map(os.path.basename, links) if not name.startswith(("getty@", "remote-fs.", "systemd-"))}
+
+
 def run_clone(work, results, names, beside_tests=None):
     """The commands for a clone, on a fresh Debian with the Swift toolchain: they install, build, start a cluster and test.
 
-    `beside_tests(results)` begins with scripts/test, and has ended before the next command, which may need the same ports."""
+    `beside_tests(results)` begins with scripts/test --all, and has ended before the next command, which may need the same ports."""
     @contextlib.contextmanager
     def around(command):
         with contextlib.ExitStack() as stack:
-            if command.text == TESTS and pending:
+            if command.text.startswith(ALL_TESTS) and pending:
                 stack.enter_context(in_background(results, pending.pop()))
             with results.phase(command.text.partition("#")[0].strip()):
                 yield
 
     pending = [beside_tests] if beside_tests else []
     place = os.path.join(work, "clone")
-    clone(place)
+    if not os.path.exists(place):
+        clone(place)
     note("== What stands on the pages for a clone, on a fresh Debian 12 with the Swift toolchain")
     with System(swift_system(), [*swift_binds(), ("rw", place, CLONE)]) as system:
-        log = LineLog()
+        log, enabled = LineLog(), enabled_services(system)
         system.environment.update(COTERIE_TEST_STRICT="1")
         terminal = pages.Terminal(system, CLONE, echo=log)
         for block in itertools.chain(*read(names).values()):
             if block.place == "clone":
                 results.run(terminal, block, IN_A_CLONE, log, around)
-                results.tests = Tally.load(pathlib.Path(place))
+                results.tests += Tally.take(pathlib.Path(place))
                 # After any other failure the run continues, so that it reports all of them.
                 if results.bad and not os.path.exists(place + "/.build/release/coterie-unpack"):
                     raise Failure("the release build failed")
         terminal.close()
-    if pending or not results.tests.passed:
-        raise Failure("no test has run: README.md must run scripts/test in a `console clone` block, and it must build")
+        if changed := enabled ^ enabled_services(system):
+            raise Failure(f"the scripts have changed what starts at boot: {', '.join(sorted(changed))}")
+    if pending or "README.md" in names and not results.tests.passed:
+        raise Failure(f"not all tests have run: `console clone` blocks must run scripts/test and {ALL_TESTS}, and they must build")
 
 
 def make_package(work, place=None):
@@ -331,8 +346,8 @@ def run_page(results, blocks, layers, own, source, work, binds):
 
 
 def check_package(work, results, place, names, installations):
-    """Makes the package, from the build in `place` if there is one, and runs these pages beside the acceptance checks. `installations`
-    is "package", "all" or None."""
+    """Makes the package, from the build in `place` if there is one, and runs these pages. With `installations`, the acceptance checks
+    run beside them."""
     with results.phase("scripts/package, and a first job"):
         files = make_package(work, place)
         first_result(files)
@@ -342,7 +357,23 @@ def check_package(work, results, place, names, installations):
             stack.enter_context(running_pages(work, results, names, files, None))
         if installations:
             with results.phase("acceptance checks"):
-                acceptance.run(pathlib.Path(work), pathlib.Path(work, "clone/.build"), results.checks, only_package=installations == "package")
+                acceptance.run(pathlib.Path(work), pathlib.Path(work, "clone/.build"), results.checks)
+
+
+def check_swiftpm(work: str, results: Results) -> None:
+    """What somebody does who has read nothing: `swift build`, the command that its error names, and `swift test`."""
+    remedy, place = "scripts/install-packages build", os.path.join(work, "swiftpm")
+    clone(place)
+    binds = [*swift_binds(), ("rw", place, CLONE)]
+    with System(swift_system(), binds) as system, results.phase("swift build"):
+        done = system.run("swift build 2>&1", CLONE, capture_output=True, text=True)
+        if done.returncode == 0 or remedy not in done.stdout:
+            raise Failure(f"without the libraries, swift build must fail and name `{remedy}`:\n{done.stdout[-3000:]}")
+        system.check(f"{remedy} && swift build && swift run coterie version", CLONE)
+        libraries = system.keep_changes()
+    with removed_at_the_end([libraries]), System(swift_system() + [libraries], binds, network=False) as system, results.phase("swift test"):
+        system.check("swift test", CLONE)
+    results.checks.passed += 1
 
 
 # --- Command line
@@ -350,7 +381,7 @@ def check_package(work, results, place, names, installations):
 
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="scripts/fresh", add_help=False)
-    parser.add_argument("part", choices=["readme", "pages", "package", "installations", "dockerfile", "ci", "all", "shell"])
+    parser.add_argument("part", choices=["readme", "pages", "package", "installations", "dockerfile", "swiftpm", "ci", "all", "shell"])
     parser.add_argument("names", nargs="*")
     parser.add_argument("--binaries")
     return parser.parse_args()
@@ -368,15 +399,15 @@ def run(options: argparse.Namespace, results: Results) -> None:
         if options.part == "shell":
             with System(swift_system(), [*swift_binds(), ("rw", ROOT, CLONE)]) as system:
                 sys.exit(system.run(["bash", "-i"], CLONE, stdin=None).returncode)
-        names = options.names or all_pages()
+        names = options.names or (start_pages() if options.part == "ci" else all_pages())
         if options.part in ("ci", "all"):
             read(all_pages())
-            place, installations = os.path.join(work, "clone"), "all" if options.part == "all" else "package"
-            run_clone(work, results, all_pages(), lambda own: check_package(work, own, place, names, installations))
+            place, installations = os.path.join(work, "clone"), options.part == "all"
+            run_clone(work, results, names, lambda own: check_package(work, own, place, names, installations))
         elif options.part == "readme":
             run_clone(work, results, ["README.md"])
         elif options.part == "package":
-            check_package(work, results, None, [], "all")
+            check_package(work, results, None, [], True)
         elif options.part == "installations":
             if not glob.glob(ROOT + "/.build/package/*.deb"):
                 raise Failure("there is no package in .build/package (run scripts/package)")
@@ -385,7 +416,10 @@ def run(options: argparse.Namespace, results: Results) -> None:
             with running_pages(work, results, names, [], options.binaries):
                 pass
         elif options.part == "pages":
-            check_package(work, results, None, names, None)
+            check_package(work, results, None, names, False)
+            run_clone(work, results, [name for name in names if name not in TESTING_PAGES])
+        if options.part in ("swiftpm", "all"):
+            check_swiftpm(work, results)
         if options.part in ("dockerfile", "all"):
             with dockerfile.build(work, ROOT):
                 results.checks.passed += 1

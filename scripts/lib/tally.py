@@ -23,7 +23,9 @@ class Tally:
         (clone / FILE).write_text(json.dumps(asdict(self)))
 
     @staticmethod
-    def load(clone: Path) -> "Tally":
-        """The result of the last run of all tests in a clone; zeros if there was none."""
+    def take(clone: Path) -> "Tally":
+        """The result of the last scripts/test in a clone, once; zeros if there was none."""
         path = clone / FILE
-        return Tally(**json.loads(path.read_text())) if path.exists() else Tally()
+        tally = Tally(**json.loads(path.read_text())) if path.exists() else Tally()
+        path.unlink(missing_ok=True)
+        return tally

@@ -4,14 +4,25 @@ Each area must pass once for a release, after the main work in it. A later fix r
 The benchmarks among the steps also check their results. Their times decide nothing.
 """
 
+import re
+
 from checks import steps
 from checks.steps import DIFFERENTIAL, SIMULATE, Step
+from cluster import REPOSITORY
+
+
+def themes() -> list[str]:
+    """The cases of `WorldTheme`, from its source, because the steps are listed before anything is built."""
+    source = (REPOSITORY / "Sources/Proof/Simulator/WorldTheme.swift").read_text()
+    return [raw_value or name for name, raw_value in re.findall(r'(?m)^    case (\w+)(?: = "(.+)")?$', source)]
+
 
 AREAS = {
     "cores": {
         "simulation": Step(f"{SIMULATE} --from {{seed}} --seeds 1000", 60, needs=("simulator",)),
-        "scatter-simulation": Step(f"{SIMULATE} --theme scatter --from {{seed}} --seeds 200", 60, needs=("simulator",)),
-        "lasting-simulation": Step(f"{SIMULATE} --theme lasting --from {{seed}} --seeds 1000", 60, needs=("simulator",)),
+        **{f"{theme}-simulation": Step(f"{SIMULATE} --theme {theme} --from {{seed}} --seeds {1000 if theme == 'lasting' else 200}", 90, needs=("simulator",))
+           for theme in themes()},
+        "small-scopes": Step("env SMALL_SCOPES=deep scripts/test --only Consensus --filter SmallScopeTests", 120, runs_alone=True),
         "mutants": Step("scripts/check mutants", 600, needs=()),
     },
     "cluster": {
@@ -27,6 +38,8 @@ AREAS = {
     "jobs": {
         "chaos-scatter": Step("scripts/check chaos-scatter", 30),
         "differential": Step(f"{DIFFERENTIAL} --seed {{seed}} --cases 2000", 60, needs=("programs", "swift-driver")),
+        "uploads": Step(f"{DIFFERENTIAL} --seed {{seed}} --uploads", 60, needs=("programs", "swift-driver")),
+        "long-chains": Step(f"{DIFFERENTIAL} --seed {{seed}} --chains 30", 60, needs=("programs", "swift-driver")),
         "standing": Step("scripts/check standing", 20),
         "python": Step("scripts/check python", 30),
         "engine": Step("scripts/bench engine", 30),
@@ -52,7 +65,9 @@ AREAS = {
     "tests": {
         "long-tests": Step("scripts/test-python Tests/Processes -m long", 210, needs=("programs", "previous"), runs_alone=True),
         "long-python-tests": Step("scripts/test-python clients/python/tests -m long", 30),
-        "swiftpm": Step("sh -c 'swift build && swift run coterie version && swift test --filter HardStateTests'", 60, needs=(), runs_alone=True),
+        "full-log-test": Step("env COTERIE_FULL_LOG_TEST=1 scripts/test --filter Integration/StoredLogs", 60, runs_alone=True),
+        "dockerfile": Step("scripts/fresh dockerfile", 90, needs=()),
+        "swiftpm": Step("scripts/fresh swiftpm", 120, needs=(), runs_alone=True),
     },
 }
 

@@ -116,9 +116,9 @@ def run_steps(steps: dict[str, Step], logs: Path, jobs: int = 1) -> int:
         await_steps(runs)
         # Also after an interrupt, so that the rest can be selected.
         rows = {name: future.result() for name, future in runs.items()}
-        print(f"\n{'step':20}{'time':>7}  result")
+        print(f"\n{'step':26}{'time':>7}  result")
         for name, (seconds, result) in rows.items():
-            print(f"{name:20}{seconds // 60:4}:{seconds % 60:02}  {result}")
+            print(f"{name:26}{seconds // 60:4}:{seconds % 60:02}  {result}")
     return 0 if all(result == PASSED for _, result in rows.values()) else 1
 
 
@@ -133,7 +133,7 @@ def main(check: str, description: str, areas: Areas) -> int:
     logs = Path(f".build/{check}-check")
     everything = select(areas, list(areas), [])
     groups = {"builds, which run before the steps that need them": BUILDS} | {f"area {area}": steps for area, steps in areas.items()}
-    listing = "\n".join(f"{title}:\n" + "".join(f"  {name:20}{step.command}\n" for name, step in steps.items()) for title, steps in groups.items())
+    listing = "\n".join(f"{title}:\n" + "".join(f"  {name:26}{step.command}\n" for name, step in steps.items()) for title, steps in groups.items())
     parser = new_parser(f"{description}\nIt continues after a failure, and then exits with 1. Each step's output is in {logs}/STEP.log.",
                         binaries=False, epilog=listing)
     names = [*areas, *everything]
