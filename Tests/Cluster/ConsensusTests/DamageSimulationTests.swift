@@ -54,7 +54,7 @@ enum ProcessEnvironment {
         }
     }
 
-    @Test func theSeedsReachRecovery() throws {
+    @Test(.enabled(if: isOptimised, "scripts/test runs this")) func theSeedsReachRecovery() throws {
         var recoveries = 0
         var damages = 0
         for seed: UInt64 in 304..<320 {

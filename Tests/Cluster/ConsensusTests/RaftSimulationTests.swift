@@ -33,7 +33,7 @@ import Testing
 
     /// A simulation that tests nothing would pass too. So the seeds must really commit, read, elect leaders and install
     /// snapshots.
-    @Test func theSeedsReachWhatTheyAreMeantToTest() throws {
+    @Test(.enabled(if: isOptimised, "scripts/test runs this")) func theSeedsReachWhatTheyAreMeantToTest() throws {
         var committed: UInt64 = 0
         var reads = 0
         var leaders = 0

@@ -1,9 +1,10 @@
 import Glibc
+import TestSettings
 import Testing
 
 /// Tries every order of events within bounds; see ``SmallScope``. `SMALL_SCOPES=deep` in the environment explores
 /// further, which takes minutes.
-@Suite struct SmallScopeTests {
+@Suite(.enabled(if: isOptimised, "scripts/test runs this")) struct SmallScopeTests {
     private static let isDeep = getenv("SMALL_SCOPES").map { String(cString: $0) } == "deep"
 
     @discardableResult
