@@ -128,8 +128,11 @@ import Testing
     /// At level 5 no follower can ask for the leader's time, so the stamps alone must correct it.
     @Test func aDelayOutlastsTheFirstLeaderAfterARestartOfAll() throws {
         var trio = try Trio(level: FeatureLevel.clockComparison - 1)
-        _ = trio.put(1, at: 0)
-        trio.run(.milliseconds(100))
+        // The second entry stores that the first is committed, so that a node applies it as it starts.
+        for number: UInt32 in 1...2 {
+            _ = trio.put(number, at: 0)
+            trio.run(.milliseconds(100))
+        }
         // This node starts first, so it counts more time since the last entry than the leader will.
         let early = try #require(trio.leader)
         trio.down = [0, 1, 2]
@@ -141,13 +144,13 @@ import Testing
         trio.down = []
         trio.run(.seconds(1))
         try #require(trio.leader != early)
-        _ = trio.ask(.put([NewJob(tube: "t", delayMilliseconds: 1_000, body: [])]), 2, at: early)
+        _ = trio.ask(.put([NewJob(tube: "t", delayMilliseconds: 1_000, body: [])]), 3, at: early)
         trio.run(.milliseconds(200))
         try trio.transfer(to: early)
         trio.run(.milliseconds(600))
-        #expect(trio.cores[early].state.queues.job(2)?.state == .delayed)
+        #expect(trio.cores[early].state.queues.job(3)?.state == .delayed)
         trio.run(.milliseconds(200))
-        #expect(trio.cores[early].state.queues.job(2)?.state == .ready)
+        #expect(trio.cores[early].state.queues.job(3)?.state == .ready)
     }
 
     /// Stamps that arrive late look like those of a slow leader, but must not set the clock back.

@@ -90,9 +90,12 @@ extension Trio {
         scene.trio.cores[node].handle(.localRead(1), now: scene.trio.now)
         scene.trio.settle()
         scene.trio.down = [node]
-        if !clockJumps { scene.trio.cores[leader].handle(.peerLost(Trio.id(node), crashed: true), now: scene.trio.now) }
         scene.trio.run(.seconds(15))
-        if clockJumps { scene.trio.clockJumps[leader] = .seconds(10) }
+        if clockJumps {
+            scene.trio.clockJumps[leader] = .seconds(10)
+        } else {
+            scene.trio.cores[leader].handle(.peerLost(Trio.id(node), crashed: true), now: scene.trio.now)
+        }
         scene.trio.run(PodRecord.leaseLength - .seconds(15))
         try #require(scene.trio.leader == leader)
         #expect(scene.pods.contains { $0.name == "single-0" })
