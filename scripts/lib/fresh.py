@@ -216,6 +216,8 @@ def run_clone(work, results, names, beside_tests=None):
     with System(swift_system(), [*swift_binds(), ("rw", place, CLONE)]) as system:
         log, enabled = LineLog(), enabled_services(system)
         system.environment.update(COTERIE_TEST_STRICT="1")
+        if "README.md" not in names:
+            system.check("scripts/install-packages build", CLONE)
         terminal = pages.Terminal(system, CLONE, echo=log)
         for block in itertools.chain(*read(names).values()):
             if block.place == "clone":
