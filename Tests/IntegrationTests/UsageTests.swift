@@ -35,17 +35,11 @@ extension Integration {
                 let app = try #require(usage["containers"]?.arrayValue?.last)
                 #expect(app["cpuLimit"] == 0.02 && app["memoryLimitBytes"] == JSONValue(64 << 20))
                 #expect((1..<64 << 20).contains(app["memoryBytes"]?.intValue ?? 0))
-                func expect(_ words: String..., shows pattern: Regex<Substring>) async throws {
-                    // On a busy machine, a node may miss its three seconds for the answer.
-                    let text: String = try await eventually("n1 answers in time", within: 60) {
-                        let text: String = try await cluster.ok(words).stdout
-                        return text.contains("did not answer within") ? nil : text
-                    }
-                    #expect(text.contains(pattern), "\(text)")
-                }
-                try await expect("describe", "pod", "held", shows: /app +\S+\/0.02 +\S+\/64Mi +\d+%/)
-                try await expect("top", shows: /POD +CPU +MEMORY +THROTTLED\nheld +\d/)
-                try await expect("describe", "node", "n1", shows: /GPUS +DISK FREE\nn1 +\d/)
+                #expect(
+                    try await cluster.ok(["describe", "pod", "held"]).stdout.contains(/app +\S+\/0.02 +\S+\/64Mi +\d+%/)
+                )
+                #expect(try await cluster.ok(["top"]).stdout.contains(/POD +CPU +MEMORY +THROTTLED\nheld +\d/))
+                #expect(try await cluster.ok(["describe", "node", "n1"]).stdout.contains(/GPUS +DISK FREE\nn1 +\d/))
                 let metrics = try await reader.at(cluster.nodes[1]).ok("GET /metrics").text
                 #expect(metrics.contains(/coterie_pod_throttled_seconds_total\{pod="held"\} (0\.)?[1-9]/))
                 #expect(!(try await reader.ok("GET /metrics").text.contains("pod=\"held\"")))
