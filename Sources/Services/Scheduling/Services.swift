@@ -145,7 +145,11 @@ extension SchedulingMachine {
     private func endpoints(
         of service: ServiceSpec, among pods: [PodRecord], _ address: (NodeID) -> SocketAddress?
     ) -> [JSONValue] {
-        let selected: [PodRecord] = pods.filter { service.selects($0.spec) }
+        let all: [PodRecord] = pods.filter { service.selects($0.spec) }
+        // A node that is given up gets traffic only as a last resort. The pods of a headless Service are not
+        // interchangeable, so all of them stay listed.
+        let sound: [PodRecord] = all.filter { $0.node.map { has(.unreached, $0) } != true }
+        let selected: [PodRecord] = sound.isEmpty || service.isHeadless ? all : sound
         let serving: [PodRecord] = selected.filter(\.serves)
         return (serving.isEmpty ? selected : serving).map { pod in
             let ports = service.ports.map { port -> JSONValue in

@@ -64,6 +64,23 @@ struct ServiceTests {
         #expect(document["status"]?["endpoints"] == [["pod": "one", "ports": [8_080]]])
     }
 
+    @Test mutating func aNodeThatIsGivenUpGetsTrafficOnlyAsALastResort() {
+        addHeadless(["a", "b"], listsUnready: false)
+        _ = apply(
+            .applyService(ServiceSpec(name: "any", selector: ["app": "db"], ports: service("").ports), seconds: 0))
+        let nodes = [NodeID(high: 1, low: 1), NodeID(high: 2, low: 1)]
+        let status = PodStatus(phase: .running, containers: [ContainerStatus(name: "c", state: .running, ready: true)])
+        for (pod, node) in zip(machine.pods, nodes) {
+            _ = apply(.bind([PodBinding(name: pod.name, uid: pod.uid, node: node, generation: 1)]))
+            _ = apply(.report([pod.report(by: node, status: status, gone: false)]))
+        }
+        for (node, expected) in zip(nodes, [["b"], ["a", "b"]]) {
+            _ = apply(.mark(node, .unreached, true))
+            let endpoints = ["any", "db"].map { machine.serviceDocument($0)?["status"]?["endpoints"]?.arrayValue ?? [] }
+            #expect(endpoints[0].compactMap { $0["pod"]?.stringValue } == expected && endpoints[1].count == 2)
+        }
+    }
+
     @Test func aServiceLeadsToPodsOfItsOwnNamespaceOnly() {
         var pod = PodSpec(name: "web", labels: ["app": "web"], containers: [])
         #expect(service("web").selects(pod))
