@@ -83,14 +83,14 @@ extension GatherMachine {
         putBack(shard, due: now)
     }
 
-    mutating func cancelCopies(of shard: Int) {
+    mutating func cancelCopies(of shard: Int, sparing spared: [LeafID] = []) {
         guard shards[shard].copies > 0 else { return }
-        for other in attempts where other.shard == shard {
+        for other in attempts where other.shard == shard && !spared.contains(other.leaf) {
             _ = remove(other.id)
+            shards[shard].copies -= 1
             effects.append(.cancel(other.leaf, other.id, .superseded))
             effects.append(.discard(other.id))
         }
-        shards[shard].copies = 0
     }
 
     private mutating func putBack(_ shard: Int, due: MonotonicTime) {

@@ -42,8 +42,10 @@ extension GatherMachine {
     }
 
     /// Takes over an attempt that a leaf began for an earlier root or connection, and cancels the shard's other
-    /// attempts. Returns nil if the shard no longer needs a result.
-    public mutating func adopt(shard: Int, number: Int, at leaf: LeafID, node: String, now: MonotonicTime)
+    /// attempts, except at the `spared` leaves. Returns nil if the shard no longer needs a result.
+    public mutating func adopt(
+        shard: Int, number: Int, at leaf: LeafID, node: String, sparing spared: [LeafID] = [], now: MonotonicTime
+    )
         -> ShardGrant?
     {
         guard state == .running, shards.indices.contains(shard), !shards[shard].state.isFinal else { return nil }
@@ -57,11 +59,11 @@ extension GatherMachine {
             counts.pending -= 1
             counts.running += 1
         }
-        cancelCopies(of: shard)
+        cancelCopies(of: shard, sparing: spared)
         let id = AttemptID(nextAttempt)
         nextAttempt += 1
-        insert(Attempt(id: id, shard: shard, leaf: leaf, started: now, isHedge: false))
-        shards[shard].copies = 1
+        insert(Attempt(id: id, shard: shard, leaf: leaf, started: now, isHedge: false, isAdopted: true))
+        shards[shard].copies += 1
         shards[shard].attempts = max(shards[shard].attempts, UInt32(clamping: number), 1)
         return ShardGrant(leaf: leaf, attempt: id, shard: shard, number: number, isHedge: false, deadline: nil)
     }

@@ -8,7 +8,7 @@ extension GatherMachine {
     /// The oldest attempt of each leaf, if it had started by this time.
     public func oldestAttempts(startedBy time: MonotonicTime) -> [(id: AttemptID, shard: Int, leaf: LeafID)] {
         var seen: Set<LeafID> = []
-        return attempts.filter { seen.insert($0.leaf).inserted && $0.started <= time }
+        return attempts.filter { seen.insert($0.leaf).inserted && ($0.started <= time || $0.isAdopted) }
             .map { ($0.id, $0.shard, $0.leaf) }
     }
 

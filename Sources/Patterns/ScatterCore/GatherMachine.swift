@@ -53,6 +53,8 @@ public struct GatherMachine: Sendable {
         var leaf: LeafID
         var started: MonotonicTime
         var isHedge: Bool
+        /// Whether the attempt began on an earlier connection, at an unknown time before `started`.
+        var isAdopted: Bool = false
     }
 
     struct Leaf: Sendable {

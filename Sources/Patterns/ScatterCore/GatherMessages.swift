@@ -170,6 +170,9 @@ public enum GatherMessage: Hashable, Sendable {
     case returned([AttemptID])
     /// The leaf drops all attempts that it has not reported as started, and asks for no more.
     case leaving
+    /// The leaf closes the connection because it hears nothing, and keeps its shard. A root of 0.6.0 or earlier does not
+    /// know this message, and closes the connection too.
+    case redialling
 
     // Root to leaf.
     case leafWelcome(job: String)
@@ -236,6 +239,7 @@ public enum GatherMessage: Hashable, Sendable {
         case .recall: 82
         case .leaving: 83
         case .onNode: 84
+        case .redialling: 85
         case .leafWelcome: 48
         case .shard: 49
         case .shardInput: 50
@@ -364,7 +368,7 @@ public enum GatherMessage: Hashable, Sendable {
         case .release(let attempts), .returned(let attempts):
             w.count(attempts.count)
             for attempt in attempts { w.u64(attempt.number) }
-        case .filesEnd, .inputEnd, .done, .inputTaken, .ask, .alive, .stop, .recall, .leaving: break
+        case .filesEnd, .inputEnd, .done, .inputTaken, .ask, .alive, .stop, .recall, .leaving, .redialling: break
         }
     }
 
@@ -447,6 +451,7 @@ public enum GatherMessage: Hashable, Sendable {
         case 80: return .started(AttemptID(try r.u64()))
         case 82: return .recall
         case 83: return .leaving
+        case 85: return .redialling
         case 84: return .onNode(try NodeID(reading: &r))
         case 48:
             try version(&r)

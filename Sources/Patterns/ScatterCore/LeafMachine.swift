@@ -19,8 +19,6 @@ public struct LeafMachine {
     /// After this long without a message from the root, the leaf starts no shards, and asks the cluster whether the job
     /// has a newer root.
     static let doubt: TimeSpan = .milliseconds(700)
-    /// The leaf's exit code when its lease expires. The pod then restarts the leaf.
-    public static let fencedCode: Int32 = 75
     private static let nameLimit: Int = 100
 
     enum Phase: Equatable {
@@ -227,12 +225,13 @@ public struct LeafMachine {
         // Advance on every heartbeat: without a root no message triggers an advance, but a slot that was kept for the
         // next shard must still be released.
         advanceSoon()
-        if !launched.isEmpty, !hasLease(now: now) { return stop(code: LeafMachine.fencedCode) }
+        if !launched.isEmpty, !hasLease(now: now) { return stop(code: LeafLeases.fencedCode) }
         guard isConnected else { return }
         let blocked: Task? = peer?.isReplicated == true && conditions.isIdle ? waiting.first.flatMap { tasks[$0] } : nil
         send(blocked.map { .queued($0.attempt) } ?? .alive)
         let silence: TimeSpan = now - conditions.lastHeard
         if silence > settings.rootSilence {
+            if sendsAhead { send(.redialling) }
             effects.append(.disconnect(why: "it has said nothing for \(settings.rootSilence)"))
         } else if silence > LeafMachine.doubt, epochCheck == .none, epoch != nil {
             epochCheck = .pending

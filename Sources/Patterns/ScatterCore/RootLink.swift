@@ -59,6 +59,10 @@ struct RootLink {
     var announced: Set<AttemptID> = []
     /// The attempt that, according to the leaf's last heartbeat, waits for a slot (a turn on one of the node's cores).
     var blocked: AttemptID?
+    /// When the leaf first offered an attempt or asked for a shard.
+    var readyAt: MonotonicTime?
+    /// The requests for shards that the plan has not heard of, because the leaf's node is unsteady.
+    var withheldAsks: Int = 0
 
     /// Whether `attempt`, which must be the leaf's oldest, may have begun.
     func mayRun(_ attempt: AttemptID) -> Bool {

@@ -54,8 +54,12 @@ extension RootMachine {
 
     mutating func offered(_ old: AttemptID, shard: Int, number: Int, at: Int, now: MonotonicTime) {
         let leaf: LeafID = links[at].id
+        links[at].readyAt = links[at].readyAt ?? now
         review(now: now)
-        guard let grant = plan.adopt(shard: shard, number: number, at: leaf, node: links[at].node, now: now) else {
+        guard let spared = sparedLeaves(byOfferOf: shard, number: number, from: links[at]),
+            let grant = plan.adopt(
+                shard: shard, number: number, at: leaf, node: links[at].node, sparing: spared, now: now)
+        else {
             return send(.cancel(old, grace: .zero), to: leaf)
         }
         begin(grant)

@@ -24,7 +24,7 @@ extension RootMachine {
     public mutating func received(_ message: GatherMessage, from leaf: LeafID, isCurrent: Bool, now: MonotonicTime) {
         guard let at = position(of: leaf) else { return }
         switch message {
-        case .leafHello(_, let node) where lostConnections.excludes(node, now: now): disconnected(leaf, now: now)
+        case .leafHello(let pod, let node) where unsteady.refuses(pod, on: node): disconnected(leaf, now: now)
         case .leafHello(let pod, let node): greeted(at, pod: pod, node: node, isCurrent: isCurrent)
         case .onNode(let node): links[at].store = node
         case .ask: ask(at, now: now)
@@ -32,11 +32,14 @@ extension RootMachine {
             links[at].blocked = nil
             started(attempt, at: at, now: now)
         case .returned(let attempts):
+            links[at].withheldAsks = 0
             links[at].unsent.subtract(attempts)
             links[at].announced.subtract(attempts)
             stopAwaiting(pod: links[at].pod, now: now)
             plan.returned(attempts, by: leaf, now: now)
+        case .redialling: lose(leaf, isSilent: true, now: now)
         case .leaving:
+            links[at].withheldAsks = 0
             review(now: now)
             plan.leaving(leaf, now: now)
         case .offer(let attempt, let shard, let number):
@@ -54,14 +57,17 @@ extension RootMachine {
         case .direct(let message): effects.append(.direct(message, from: leaf))
         case .ended(let attempt, let outcome): ended(attempt, outcome, nil, at: at, now: now)
         case .finished(let attempt, let outcome, let facts):
-            lostConnections.delivered(pod: links[at].pod)
+            endOutage(at: at, now: now)
             ended(attempt, outcome, facts, at: at, now: now)
         case .giveUp(let why, let standardError): gaveUp(at, why, standardError: standardError, now: now)
-        case .alive: links[at].blocked = nil
+        case .alive:
+            links[at].blocked = nil
+            heardHeartbeat(at: at, now: now)
         case .queued(let attempt):
             links[at].blocked = attempt
             review(now: now)
             plan.blocked(leaf)
+            heardHeartbeat(at: at, now: now)
         default: disconnected(leaf, now: now)
         }
     }
@@ -92,13 +98,15 @@ extension RootMachine {
 
     mutating func ask(_ at: Int, now: MonotonicTime) {
         if silent.needsPlacement { stopAwaiting(pod: links[at].pod, now: now) } else { review(now: now) }
+        links[at].readyAt = links[at].readyAt ?? now
+        guard !unsteady.avoids(links[at].node) else { return links[at].withheldAsks += 1 }
         plan.ask(
             links[at].id, node: links[at].node, store: links[at].store, reportsStarts: links[at].peer.sendsAhead,
             now: now)
     }
 
     /// The pod has reported every attempt that it has from earlier connections. That may allow the root to dispatch.
-    private mutating func stopAwaiting(pod: String, now: MonotonicTime) {
+    mutating func stopAwaiting(pod: String, now: MonotonicTime) {
         review(now: now)
         silent.returned(pod: pod, machine: &plan, now: now)
         review(now: now)
@@ -144,14 +152,12 @@ extension RootMachine {
         if let next = plan.nextQueued(at: leaf), links[at].mayRun(next) { started(next, at: at, now: now) }
         let link: RootLink = links.remove(at: at)
         effects.append(.close(leaf))
-        if isSilent, settings.isPlacedByLeader, link.phase == .welcomed, link.node != settings.node {
-            lostConnections.fellSilent(pod: link.pod, node: link.node, now: now)
-        }
         review(now: now)
         // In a job that is not replicated, the leaf stops its shard when it loses the connection.
         silent.disconnected(
             leaf, pod: link.pod, node: link.node, isSilent: isSilent && link.peer.isReplicated, mayRun: link.mayRun,
             machine: &plan, now: now)
+        beginOutage(of: link, isSilent: isSilent && link.peer.isReplicated, now: now)
     }
 
     // MARK: - Leaves that cannot run the job

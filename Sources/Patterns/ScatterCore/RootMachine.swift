@@ -59,7 +59,8 @@ public struct RootMachine {
 
     public internal(set) var plan: GatherMachine
     var silent: SilentLeaves
-    var lostConnections: LostConnections = LostConnections()
+    var outages: LeafOutages = LeafOutages()
+    var unsteady: UnsteadyNodes = UnsteadyNodes()
     private var placementRead: PlacementRead = .idle(until: .zero)
     /// The open connections, sorted by id.
     var links: [RootLink] = []
@@ -99,6 +100,9 @@ public struct RootMachine {
         silent = SilentLeaves(of: job, machine: &plan, newLeaf: newLeaf, now: now)
         self.plan = plan
         self.lastLink = lastLink
+        for running in job.status.runningShards {
+            outages.lostConnection(pod: running.pod, node: running.node, now: now)
+        }
     }
 
     // MARK: - What is known
@@ -113,12 +117,12 @@ public struct RootMachine {
         status.hedged = plan.counts.hedged
         status.nodes = plan.nodeShares
         status.stoppedAttempts = silent.stoppedAttempts
-        let cutOff: [UnfitNode] = lostConnections.unfitNodes(now: now)
-        status.unfitNodes = plan.unfitNodes + cutOff
-        status.runningShards = runningShards(now: now)
-        status.waiting = blocker ?? silent.blocker(now: now) ?? ""
+        let cutOff: [UnfitNode] = unsteady.reported
+        status.unfitNodes = Array((plan.unfitNodes + cutOff).prefix(UnfitNode.limit))
+        status.runningShards = runningShards(now: now).filter { !unsteady.refuses($0.pod, on: $0.node) }
+        status.waiting = blocker ?? silent.blocker(outages, now: now) ?? ""
         if status.waiting.isEmpty, let unfit = cutOff.first, !links.contains(where: { $0.phase == .welcomed }) {
-            status.waiting = "node \(unfit.node) is left out for three minutes, because \(unfit.reason)"
+            status.waiting = "node \(unfit.node) gets no new shards for three minutes, because \(unfit.reason)"
         }
         if status.waiting.isEmpty, !plan.needsPlaces { status.waiting = plan.awaitedFitNode ?? "" }
         if status.waiting.isEmpty, let reason = plan.awaitedNode(now: now) {
@@ -193,14 +197,17 @@ public struct RootMachine {
 
     // MARK: - The placement of the job's pods
 
-    private var needsPlacement: Bool { silent.needsPlacement || plan.needsPlaces }
+    private var needsPlacement: Bool {
+        silent.needsPlacement || plan.needsPlaces || !outages.isEmpty || !unsteady.isEmpty
+    }
 
     /// - Parameter placement: nil if it could not be read.
     public mutating func placementRead(_ placement: PodPlacement?, now: MonotonicTime) {
         guard phase != .closed, case .pending(let since) = placementRead else { return }
         review(now: now)
+        reviewOutages(placement, now: now)
         if let placement {
-            silent.read(placement, askedAt: since, machine: &plan, now: now)
+            silent.read(placement, outages, askedAt: since, machine: &plan, now: now)
             review(now: now)
             plan.read(places: placement.places, now: now)
         }

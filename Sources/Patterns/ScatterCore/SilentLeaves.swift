@@ -1,5 +1,5 @@
 // Tracks the leaves that may still be running a shard but have no connection to this root. Such a leaf keeps its shard
-// until it reconnects, the cluster removes its pod, or the grace period for silent nodes is over.
+// until it reconnects, the cluster removes its pod, or its grace period is over (``LeafOutages``).
 //
 // In a job with `here`, all shards write into one shared directory, so a shard must never run twice at once. The root
 // therefore waits until the leaf's lease has ended (``LeafLeases``), even if the connection was closed cleanly. A new
@@ -88,13 +88,14 @@ public struct SilentLeaves: Sendable {
     /// are not pods of the job, such as long-lived leaves on Kubernetes, are not in the placement and get no grace
     /// period.
     /// - Parameter askedAt: when the read began. The placement says nothing about a leaf that fell silent later.
-    public mutating func read(
-        _ placement: PodPlacement, askedAt: MonotonicTime, machine: inout GatherMachine, now: MonotonicTime
+    mutating func read(
+        _ placement: PodPlacement, _ outages: LeafOutages, askedAt: MonotonicTime, machine: inout GatherMachine,
+        now: MonotonicTime
     ) {
         guard isExclusive, let leases = placement.leases else {
             inherited = [:]
             return release(from: &machine, now: now) {
-                placement.podNodes[$0.running.pod] != $0.running.node || now - $0.since >= placement.grace
+                !placement.keeps($0.running.pod, on: $0.running.node) || outages.isOverdue($0.running.pod)
             }
         }
         self.leases = leases
@@ -109,9 +110,16 @@ public struct SilentLeaves: Sendable {
         release(from: &machine, now: now) { isDead($0.running.pod, on: $0.running.node, silentSince: $0.since) }
     }
 
-    /// Why shards of a job with `here` do not start; nil if none waits for a leaf.
-    public func blocker(now: MonotonicTime) -> String? {
-        guard let leases else { return nil }
+    /// Why the job waits for a leaf, beyond the ordinary grace period of a shard; nil if it does not.
+    func blocker(_ outages: LeafOutages, now: MonotonicTime) -> String? {
+        guard let leases else {
+            let tied: [Entry] = entries.values.filter {
+                !outages.canMove($0.running.pod) && now - $0.since >= SilentLeaves.quietWait
+            }
+            return tied.map(\.running.node).min().map {
+                "a leaf on node \($0) does not answer, and no other node can run its shard; the job waits until it is back"
+            }
+        }
         var places: [(pod: String, node: String)] = entries.values.filter { now - $0.since >= SilentLeaves.quietWait }
             .map { ($0.running.pod, $0.running.node) }
         if now - began >= SilentLeaves.quietWait { places += (inherited ?? [:]).map { ($0.key, $0.value) } }

@@ -68,7 +68,9 @@ package enum UsageText {
     package static let titles: [String] = ["CPU", "MEMORY", "THROTTLED"]
     package static let nodeTitles: [String] = titles + ["CORES", "GPUS", "DISK FREE"]
     /// The keys of a scatter job's document that only nodes and root pods need, and that are hidden from people.
-    private static let internalKeys: Set<String> = ["places", "wantedPods", "podNodes", "leases", "graceMilliseconds"]
+    private static let internalKeys: Set<String> = [
+        "places", "placesWithRoom", "wantedPods", "podNodes", "leases", "graceMilliseconds",
+    ]
 
     static func reason(_ error: CoterieError) -> String {
         error.code == .badInput ? "the node that was asked is of an earlier release, or a pool" : error.message

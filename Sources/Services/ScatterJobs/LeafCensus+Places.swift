@@ -17,6 +17,15 @@ extension LeafCensus {
         positions[id].map { places(for: jobs[$0]).map { nodes[$0].view.name } } ?? []
     }
 
+    /// The nodes that could run a shard of the job, if need be after other shards have ended.
+    public func placesWithRoom(for id: String) -> [String] {
+        guard let job = positions[id].map({ jobs[$0] }) else { return [] }
+        let failing: [String] = job.record.status.unfitNodes.filter { !$0.isForMerge && !$0.isLosingRoot }.map(\.node)
+        let running: Set<NodeID?> = Set(job.leaves.filter { $0.status.phase == .running }.map(\.node))
+        return places(for: job).filter { running.contains(nodes[$0].view.id) || sharedRoom.fits(job.requests, at: $0) }
+            .map { nodes[$0].view.name }.filter { !failing.contains($0) }
+    }
+
     /// Whether a node other than `node` can run the job. Also true if the job is not running.
     public func hasOtherNodes(_ id: String, than node: NodeID) -> Bool {
         guard let job = positions[id].map({ jobs[$0] }) else { return true }
@@ -40,10 +49,11 @@ extension LeafCensus {
         job.presence.reduce(0) { $0 + (nodes[$1.key].view.isCordoned ? 0 : $1.value.leaves) }
     }
 
-    /// The uids of the job's leaves on unfit nodes.
+    /// The uids of the job's leaves on unfit nodes, except those that run a shard.
     func unfitLeaves(of job: Job) -> [UInt64] {
         let unfit: Set<NodeID?> = Set(job.unfit.map { nodes[$0].view.id })
         let names: Set<String?> = Set(job.unfit.map { nodes[$0].view.name })
-        return job.leaves.filter { unfit.contains($0.node) || names.contains($0.spec.nodeName) }.map(\.uid)
+        return job.leaves.filter { unfit.contains($0.node) || names.contains($0.spec.nodeName) }
+            .filter { leaf in !job.record.status.runningShards.contains { $0.pod == leaf.name } }.map(\.uid)
     }
 }

@@ -24,6 +24,8 @@ public struct LeafLeases: Equatable, Sendable {
         }
     }
 
+    /// A leaf's exit code when its lease expires. The pod then restarts the leaf.
+    public static let fencedCode: Int32 = 75
     /// The lower bound of the grace period, because a lease must outlast a leader election.
     private static let shortestGrace: TimeSpan = .seconds(3)
     private static let renewalsPerGrace: Int = 10

@@ -14,6 +14,8 @@ public struct PodPlacement: Equatable, Sendable {
     public var leases: LeafLeases?
     /// The nodes on which the job may get a leaf.
     public var places: [String]
+    /// The places at which the job is not known to fail, and whose resources suffice for a leaf.
+    public var placesWithRoom: [String]
 
     public init(
         podNodes: [String: String], wantedPods: [String: String]?, grace: TimeSpan, leases: LeafLeases?,
@@ -24,6 +26,7 @@ public struct PodPlacement: Equatable, Sendable {
         self.grace = grace
         self.leases = leases
         self.places = places
+        placesWithRoom = places
     }
 
     // MARK: - In the job's document
@@ -34,6 +37,7 @@ public struct PodPlacement: Equatable, Sendable {
         members.value("graceMilliseconds", .int(grace.milliseconds))
         if let leases { members.append(leases.member) }
         members.value("places", .strings(places))
+        if placesWithRoom != places { members.value("placesWithRoom", .strings(placesWithRoom)) }
         return members
     }
 
@@ -44,6 +48,7 @@ public struct PodPlacement: Equatable, Sendable {
             wantedPods: PodPlacement.nodes(in: document["wantedPods"]),
             grace: .milliseconds(document["graceMilliseconds"]?.intValue ?? 0), leases: LeafLeases(inJob: document),
             places: document["places"]?.arrayValue?.compactMap(\.stringValue) ?? [])
+        placesWithRoom = document["placesWithRoom"]?.arrayValue?.compactMap(\.stringValue) ?? places
     }
 
     private static func nodes(in object: JSONValue?) -> [String: String]? {

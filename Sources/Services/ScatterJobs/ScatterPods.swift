@@ -171,6 +171,18 @@ public struct ScatterPods: Sendable {
         return names.isEmpty ? [] : [.pods(.deletePods(names))]
     }
 
+    /// The reports that say why running pods are deleted, if the cause is a lost connection between root and leaves.
+    private static func evictions(of pods: [PodRecord], _ job: ScatterJob, _ nodes: [ScatterNode]) -> [Step] {
+        let losing: [UnfitNode] = job.status.unfitNodes.filter(\.isLosingRoot)
+        let reports: [PodReport] = pods.filter(\.canBeSpared).compactMap { pod in
+            guard let node = nodes.first(where: { $0.view.id == pod.node })?.view,
+                let unfit = losing.first(where: { $0.node == node.name || pod.name == rootName(job.id) })
+            else { return nil }
+            return pod.eviction(from: node.id, because: "on node \(unfit.node), \(unfit.reason)", gone: false)
+        }
+        return reports.isEmpty ? [] : [.pods(.report(reports))]
+    }
+
     private static func keep(
         _ job: ScatterJob, _ pods: [PodRecord], _ nodes: [ScatterNode], adding leaves: [String?],
         deleting unwanted: Set<UInt64>, awaitsNode: Bool, awaitsDirectory: Bool
@@ -210,7 +222,8 @@ public struct ScatterPods: Sendable {
         let replaceable = pods.filter {
             !$0.isTurnedAway || $0.name == root.name && $0.uid != waitingRoot || unwanted.contains($0.uid)
         }
-        var steps = delete(
+        var steps: [Step] = evictions(of: pods.filter { unwanted.contains($0.uid) }, job, nodes)
+        steps += delete(
             replaceable.filter {
                 $0.status.phase.isTerminal || unwanted.contains($0.uid)
                     || $0.node == nil && $0.spec.nodeName != leaf.nodeName && !isUsable($0.spec.nodeName)
@@ -221,11 +234,14 @@ public struct ScatterPods: Sendable {
                 steps.append(.job(ScatterJobCommand(job.id, key: job.key, .rootFailed(reason(pod.status)))))
             }
             // A root on a lost node is replaced at once, unlike other pods, because the old root can no longer commit
-            // once the new root has taken over.
-            if let node = pod.node, !nodes.contains(where: { $0.view.id == node && $0.isPresent }) {
-                let gone = PodReport(
-                    name: pod.name, uid: pod.uid, generation: pod.generation, node: node, status: pod.status, gone: true
-                )
+            // once the new root has taken over. It stays if it may still run, and no other node can take it.
+            if let node = pod.node, case let lost = nodes.first(where: { $0.view.id == node }), lost?.isPresent != true,
+                lost?.hasEnded == true || pod.deleting
+                    || nodes.contains(where: { $0.isUsable && $0.view.selects(root) })
+            {
+                let fault: String = lost?.view.ailment.map { "unhealthy: \($0)" } ?? "down"
+                let why: String = "a new root takes over, because node \(lost?.view.name ?? "\(node)") is \(fault)"
+                let gone: PodReport = pod.eviction(from: node, because: why, gone: true)
                 // If the node's agent has ended, drop its shards from the list of running shards, so that the next root
                 // does not wait for them. A job with `here` (a shared directory) keeps the list, so that the next root
                 // can report that those shards were stopped.

@@ -21,9 +21,11 @@ public struct UnfitNode: TaggedRecord, Hashable, Sendable {
     }
 
     /// Stored in the job's record, where it tells such nodes from the others.
-    fileprivate static let losingRoot: String = "its leaves keep losing their connection to the job's root"
+    private static let losingRoot: String = "its leaves keep losing their connection to the job's root"
 
     public init(losingRoot node: String) { self.init(node: node, reason: UnfitNode.losingRoot, isProven: false) }
+
+    var isLosingRoot: Bool { reason == UnfitNode.losingRoot }
 
     public static var absent: UnfitNode { UnfitNode(node: "", reason: "", isProven: false) }
 
@@ -56,7 +58,7 @@ extension RootStatus {
 
     /// The nodes that keep losing the root, if there are several. The fault is then probably at the root's node.
     var nodesLosingRoot: [String] {
-        let nodes: [String] = unfitNodes.filter { $0.reason == UnfitNode.losingRoot }.map(\.node)
+        let nodes: [String] = unfitNodes.filter { $0.isLosingRoot }.map(\.node)
         return nodes.count > 1 ? nodes : []
     }
 

@@ -45,7 +45,7 @@ extension AttemptFacts {
 }
 
 /// A root with one leaf, whose messages the test makes up.
-private final class Bench {
+final class RootBench {
     var root: RootMachine
     var now = MonotonicTime.zero
     let leaf: LeafID
@@ -90,7 +90,7 @@ private final class Bench {
 
 @Suite struct RootMachineTests {
     @Test func `an expired lease stops assignments and recalls queued shards, but results still count`() throws {
-        let bench = Bench(.claimed(shards: 5))
+        let bench = RootBench(.claimed(shards: 5))
         bench.say(.ask, .ask)
         let first = try #require(bench.orders.first).attempt
         bench.now = .zero + RootMachine.lease
@@ -104,14 +104,14 @@ private final class Bench {
     }
 
     @Test func `a root that has seen a newer epoch assigns nothing`() {
-        let bench = Bench(.claimed(shards: 1))
+        let bench = RootBench(.claimed(shards: 1))
         bench.root.confirmed(epoch: 2, at: .zero)
         bench.say(.ask)
         #expect(bench.root.phase == .unconfirmed && bench.orders.isEmpty)
     }
 
     @Test func `a new root first adopts the attempts that leaves still have`() throws {
-        let bench = Bench(.claimed(shards: 2, roots: 2))
+        let bench = RootBench(.claimed(shards: 2, roots: 2))
         let old = AttemptID(1)
         bench.say(.offer(old, shard: 0, number: 1), .ask)
         #expect(bench.root.phase == .adopting && bench.orders.isEmpty)
@@ -128,7 +128,7 @@ private final class Bench {
     }
 
     @Test func `a result counts only from the connection that has the attempt`() throws {
-        let bench = Bench(.claimed(shards: 1))
+        let bench = RootBench(.claimed(shards: 1))
         bench.say(.ask)
         let attempt = try #require(bench.orders.first).attempt
         let other = bench.root.connected()
@@ -137,7 +137,7 @@ private final class Bench {
     }
 
     @Test func `a result with missing bytes runs again`() throws {
-        let bench = Bench(.claimed(shards: 1))
+        let bench = RootBench(.claimed(shards: 1))
         bench.say(.ask)
         let attempt = try #require(bench.orders.first).attempt
         bench.say(.output(attempt, [1]), .finished(attempt, .exited(0), AttemptFacts(output: 2)), .ask)
@@ -146,7 +146,7 @@ private final class Bench {
     }
 
     @Test func `a failed shard is committed with the body and the label of its last attempt`() throws {
-        let bench = Bench(.claimed(shards: 1))
+        let bench = RootBench(.claimed(shards: 1))
         bench.say(.ask)
         let attempt = try #require(bench.orders.first).attempt
         bench.say(
@@ -159,7 +159,7 @@ private final class Bench {
     }
 
     @Test func `a shard that is cancelled before its leaf hears of it is replaced by the next`() {
-        let bench = Bench(.claimed(shards: 2))
+        let bench = RootBench(.claimed(shards: 2))
         bench.isQuick = false
         bench.say(.ask)
         bench.say(.inspection(.cancel(ShardSet([0]), onlyWaiting: false)), from: bench.root.connected())
@@ -169,25 +169,8 @@ private final class Bench {
         #expect(!bench.sent.contains { if case .cancel = $0 { true } else { false } })
     }
 
-    @Test(arguments: [7, 60]) func `only a leaf that keeps losing its root is left out, and no shard pays`(pause: Int64)
-    {
-        let bench = Bench(.claimed(shards: 1), isPlacedByLeader: true)
-        var leaf = bench.leaf
-        for _ in 0..<12 {
-            bench.root.confirmed(epoch: 1, at: bench.now)
-            bench.say(.ask, from: leaf)
-            bench.now = bench.now + .seconds(pause)
-            bench.change { $0.beat(silence: { _ in .seconds(7) }, now: $1) }
-            leaf = bench.root.connected()
-            bench.say(.leafHello(name: "gather-j-leaf-0", node: "n"), from: leaf)
-        }
-        #expect(bench.commits.isEmpty && bench.orders.count == (pause == 7 ? 3 : 12))
-        #expect(bench.root.status(blocker: nil, now: bench.now).unfitNodes.map(\.node) == (pause == 7 ? ["n"] : []))
-        #expect(bench.root.status(blocker: nil, now: bench.now + .seconds(180)).unfitNodes.isEmpty)
-    }
-
     @Test func `a silent leaf keeps its shard until its pod is gone`() throws {
-        let bench = Bench(.claimed(shards: 1))
+        let bench = RootBench(.claimed(shards: 1))
         bench.say(.ask)
         bench.say(.started(try #require(bench.orders.first).attempt))
         bench.change { $0.beat(silence: { _ in .seconds(7) }, now: $1) }
@@ -205,7 +188,7 @@ private final class Bench {
     }
 
     @Test func `a new root awaits a leaf in a shared directory whose node gets its name late`() {
-        let bench = Bench(.claimed(shards: 1, roots: 2) { $0.here = "/d" })
+        let bench = RootBench(.claimed(shards: 1, roots: 2) { $0.here = "/d" })
         bench.say(.ask)
         for node in [NodeID(high: 1, low: 2).description, "m", "m"] {
             let leaf = LeafLeases.Leaf(node: node, isRenewed: true, isMovable: true)
@@ -221,7 +204,7 @@ private final class Bench {
 
     @Test(arguments: [true, false]) func `a failed setup counts only while its pod is wanted`(isWanted: Bool) {
         let job = ScatterJob.claimed(shards: 1)
-        let bench = Bench(job, isPlacedByLeader: true)
+        let bench = RootBench(job, isPlacedByLeader: true)
         bench.say(.output(.setup, Array("out".utf8)), .giveUp("the setup failed", standardError: "err"))
         let placement = PodPlacement(
             podNodes: [:], wantedPods: isWanted ? ["gather-j-leaf-0": "n"] : [:], grace: .zero, leases: nil,

@@ -366,7 +366,7 @@ public final class GatherLeaf: SuppliedContainer {
 
     private func exit(_ code: Int32) {
         runner?.stop()
-        if code == LeafMachine.fencedCode {
+        if code == LeafLeases.fencedCode {
             report("leaf: stopped its shard, because the cluster has been out of reach for the grace period")
         }
         slot?.close()
