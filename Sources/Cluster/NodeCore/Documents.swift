@@ -125,9 +125,16 @@ extension NodeCore {
         return { id in members.member(id).map { ($0.name, $0.address.hostText) } }
     }
 
-    /// The nodes that run but cannot report on their pods, each with the reason.
+    /// The nodes that cannot report on their pods, each with the reason.
     private var silentNodes: [NodeID: String] {
-        fitness.verdict.detached.reduce(into: [:]) { $0[$1] = membership.member($1).flatMap(unfitReason) }
+        var nodes: [NodeID: String] = [:]
+        for id in reconciler.downSince.keys where fitness.outages.timeCutOff(id).elapsed >= options.silentNodeGrace {
+            if membership.member(id)?.state.isPresent != true {
+                nodes[id] = "it is down, and no other node can take the pod"
+            }
+        }
+        for id in fitness.verdict.detached { nodes[id] = roster.reason(for: id) }
+        return nodes
     }
 
     private func addressOfNode(_ id: NodeID) -> SocketAddress? { membership.member(id)?.address }
@@ -169,10 +176,7 @@ extension NodeCore {
     /// How many more voters may fail before the cluster stops.
     private var toleratedFailures: Int {
         let voters: [NodeID] = raft?.configuration.voters ?? []
-        let working: Int = voters.compactMap(membership.member).count {
-            ($0.id == options.id || $0.state == .alive) && unfitReason(of: $0) == nil
-                && !fitness.verdict.blamed.contains($0.id)
-        }
+        let working: Int = voters.count { condition(of: $0).countsForQuorum }
         return max(0, working - voters.count / 2 - 1)
     }
 
@@ -241,6 +245,8 @@ extension NodeCore {
                     [
                         "id": .string(member.id.description), "name": .string(member.name),
                         "address": .string(member.address.description), "state": .string(member.state.rawValue),
+                        "condition": .string(condition(of: member.id).name),
+                        "reason": JSONValue(roster.reason(for: member.id)),
                         "incarnation": JSONValue(member.incarnation),
                         "role": .string(role(of: member.id)), "worker": .bool(isWorker(member.id)),
                         "cordoned": .bool(state.scheduling.isCordoned(member.id)),

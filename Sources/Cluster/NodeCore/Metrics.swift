@@ -76,7 +76,7 @@ extension NodeCore {
                 "waitSeconds": reservations.waits.document,
             ], "tubes": tubesDocument(queueTime), "patternPods": patternPods, "gathers": gatherCounts,
             "shards": shardCounts, "wantedCores": JSONValue(leafCensus?.wantedSlots ?? 0),
-            "featureLevel": JSONValue(state.level),
+            "featureLevel": JSONValue(state.level), "conditions": conditionCounts,
         ])
     }
 
@@ -112,6 +112,11 @@ extension NodeCore {
                     "succeeded": JSONValue(counts.succeeded), "failed": JSONValue(counts.failed),
                 ]
             })
+    }
+
+    private var conditionCounts: JSONValue {
+        let names: [String] = membership.members.map { condition(of: $0.id).name }
+        return .object(NodeCondition.names.map { name in .init(name, JSONValue(names.count { $0 == name })) })
     }
 
     private var gatherCounts: JSONValue {

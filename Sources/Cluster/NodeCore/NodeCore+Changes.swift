@@ -39,6 +39,7 @@ struct ChangeNotes: Sendable {
             case .queue: queues = true
             case .lease: topics.insert(.elections)
             case .level: topics.insert(.members)
+            case .scheduling(.mark): topics.formUnion([.members, .pods])
             case .scheduling, .scatter, .credential, .tick, .endSession: break
             }
         }
@@ -145,6 +146,7 @@ extension NodeCore {
             "name": .string(name), "phase": .string(news.phase), "was": JSONValue(known?.phase),
             "node": news.node.map { .string(displayName($0)) } ?? .null, "reason": .string(news.reason),
             "restarts": JSONValue(news.restarts), "updates": JSONValue(news.updates),
+            "message": .string(state.scheduling.pod(named: name)?.status.message ?? ""),
         ]
         effects.append(.event(NodeEvent(kind: "pod.change", subject: subject)))
     }

@@ -121,6 +121,7 @@ extension NodeCore {
         state.begin(entry)
         snapshots.appliedBytes += entry.payload.count
         changes.note(payload)
+        announceEvictions(in: payload)
         appliedAt = now
         state.queues.noteTime(now)
         let level = state.level

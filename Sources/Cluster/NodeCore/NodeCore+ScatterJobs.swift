@@ -157,9 +157,10 @@ extension NodeCore {
         // List the nodes on which the job may get a leaf, but only from this feature level on. Below it, the job's root
         // could exclude one of these nodes without the leader learning of it.
         let names: [String] = state.level >= FeatureLevel.nodeMarks ? census?.places(for: id) ?? [] : []
-        let placement = PodPlacement(
+        var placement = PodPlacement(
             podNodes: podNodes, wantedPods: wantedPods, grace: options.silentNodeGrace,
             leases: leafLeases(of: job, pods: pods), places: names)
+        if !names.isEmpty { placement.placesWithRoom = census?.placesWithRoom(for: id) ?? [] }
         return document.adding(placement.members)
     }
 

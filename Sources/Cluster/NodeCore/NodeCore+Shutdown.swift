@@ -26,7 +26,7 @@ extension NodeCore {
     /// notices a lost voter sooner than Raft.
     private var successor: NodeID? {
         guard let raft else { return nil }
-        let present = raft.configuration.voters.filter { $0 != options.id && membership.member($0)?.state == .alive }
+        let present = raft.configuration.voters.filter { $0 != options.id && condition(of: $0).isReachable }
         return present.max { (raft.matchIndex(of: $0) ?? 0, $1) < (raft.matchIndex(of: $1) ?? 0, $0) }
     }
 

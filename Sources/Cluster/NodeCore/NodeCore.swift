@@ -173,7 +173,8 @@ public struct NodeCore: Sendable {
         case .cannotEnforce(let resources): health.unenforced = resources
         case .gpus(let count, let vendor): (health.capacity.gpus, health.capacity.gpuVendor) = (UInt64(count), vendor)
         case .linkTested(let test, let outcome):
-            if let next = fitness.links.tested(test, outcome) { effects.append(.testLink(next)) }
+            let isAlone: Bool = now - fitness.heardAt >= test.timeout
+            if let next = fitness.links.tested(test, outcome, isAlone: isAlone) { effects.append(.testLink(next)) }
         case .streamFailed(let peer): streamFailed(to: peer)
         case .peerFenced(let peer): fitness.fenced.insert(peer)
         case .handedOver: health.hasHandedOver = true
@@ -250,6 +251,7 @@ public struct NodeCore: Sendable {
     }
 
     private mutating func receive(_ kind: FrameKind, _ payload: [UInt8], from: NodeID) {
+        fitness.heardAt = now
         if !fitness.fenced.isEmpty { fitness.fenced.remove(from) }
         do throws(WireError) {
             switch kind {

@@ -173,7 +173,7 @@ public enum LogLevel: String, Sendable, Comparable, CaseIterable {
 /// An event for people and programs, shown by `coterie events`.
 public struct NodeEvent: Hashable, Sendable {
     /// `member.join`, `.suspect`, `.alive`, `.dead`, `.leave` or `.update`; `leader.change`, `voter.change`,
-    /// `pod.change`, `gather.change` or `election.change`.
+    /// `pod.change`, `pod.evict`, `gather.change` or `election.change`.
     public var kind: String
     public var subject: JSONValue
 

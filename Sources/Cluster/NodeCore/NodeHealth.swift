@@ -79,7 +79,8 @@ extension NodeCore {
     var unhealthyDocument: JSONValue {
         .array(
             membership.members.sorted { $0.name < $1.name }.compactMap { member -> JSONValue? in
-                let reason: String? = unfitReason(of: member) ?? member.ailment?.text
+                let reason: String? =
+                    condition(of: member.id) == .givenUp ? roster.reason(for: member.id) : member.ailment?.text
                 return reason.map { ["name": .string(member.name), "reason": .string($0)] }
             })
     }

@@ -40,6 +40,7 @@ struct RaftDatagrams: Sendable {
         var peerLosingUntil = MonotonicTime.zero
         /// The last index of the last append that was too large for a datagram, and the term in which it was sent.
         var streamed: LogPosition = .zero
+        var loss: LossMeter = LossMeter()
 
         /// Whether the peer has received the last datagrams, except for one that may still be on its way.
         var isProven: Bool { confirmed > 0 && sent &- confirmed < 2 }
@@ -106,11 +107,16 @@ struct RaftDatagrams: Sendable {
         if heard <= path.sent { path.confirmed = heard }
         let ahead = Int32(bitPattern: number &- path.heard)
         if path.heard > 0, ahead > 1 { path.losingUntil = now + RaftDatagrams.lossMemory }
+        if path.heard > 0, ahead > 0 { path.loss.received(afterGap: ahead > 1, now: now) }
+        if ahead < 0 { path.loss.receivedLate() }
         // A number far behind comes from a new process, which counts from 1 again.
         if ahead > 0 || ahead < -64 { path.heard = number }
         paths[envelope.from] = path
         return envelope
     }
+
+    /// The peers of whose datagrams many get lost.
+    func lossyPeers(now: MonotonicTime) -> [NodeID] { paths.compactMap { $1.loss.isLossy(now: now) ? $0 : nil } }
 
     /// Forgets a peer whose process has ended, because its next process numbers datagrams from 1 again.
     mutating func forget(_ peer: NodeID) { paths[peer] = nil }
@@ -150,6 +156,7 @@ extension NodeCore {
 
     /// Receives a datagram, which holds either gossip or a Raft message.
     mutating func receive(datagram: ArraySlice<UInt8>, from address: SocketAddress) {
+        fitness.heardAt = now
         guard datagram.first == RaftDatagrams.mark else {
             return membership.handle(.datagram(datagram, from: address), now: now)
         }

@@ -1,11 +1,11 @@
-// What becomes of the pods of a node that is down.
+// Takes pods from the nodes that are down or given up. ``EvictionRule`` says which of the pods that may still run.
 //
 //   the node's agent                              its pods are taken from the node
 //   ─────────────────────────────────────────────────────────────────────────────────────────────────────────
 //   has ended, and its pods keep running          after ``agentTimeout``, unless an agent is back by then
 //   announces its leave, stops its pods           one by one, as each has ended; after ``stopTimeout`` at the latest
 //   has ended, and its pods with it               ``podGrace`` after its death was seen
-//   is silent, and so is its host                 likewise, but busy pods only after ``NodeOptions/silentNodeGrace``
+//   is silent, and so is its host                 likewise, once gossip has settled after a time without a quorum
 //
 // Singleton pods, which must never run twice at a time, are not replaced before their lease has ended. The same holds
 // for the leaf pods of scatter jobs that have ``LeafLeases``.
@@ -31,23 +31,18 @@ extension Reconciler {
     mutating func clearLostPods(_ view: View) -> [StateCommand] {
         var news: [StateCommand] = []
         var immovable: Set<UInt64> = []
-        for (id, since) in stillDown(view) {
-            let pods = view.scheduling.pods(on: id).filter { !$0.isDoubted }
-            let leased: [PodRecord] = leasedLeaves(pods, of: id, view, immovable: &immovable)
-            guard !pods.isEmpty, view.now - since >= timeout(with: view.membership.member(id), id, pods),
-                toldDown[id].map({ view.now - $0 >= Reconciler.repeatNews }) ?? true
-            else { continue }
-            let spared = leased + spared(pods.filter { !$0.spec.sharesDirectory }, of: id, downSince: since, view)
-            guard spared.count < pods.count || spared.contains(where: \.mayServe) else { continue }
-            toldDown[id] = view.now
-            news.append(.scheduling(spared.isEmpty ? .nodeDown(id) : .nodeSilent(id, sparing: spared.map(\.name))))
-            // Release reserved jobs only if the pods have certainly ended. Behind a partition, workers keep running
-            // until their jobs' time to run has passed.
-            guard hasEnded(id, view), !keepsPods(view.membership.member(id)) else { continue }
-            for pod in pods where !pod.mustBeSingle { news += release(pod, view) }
-        }
-        for id in view.verdict.detached {
-            _ = leasedLeaves(view.scheduling.pods(on: id), of: id, view, immovable: &immovable)
+        let down: [NodeID: MonotonicTime] = Dictionary(uniqueKeysWithValues: stillDown(view))
+        for id in Set(down.keys).union(view.verdict.unfit.keys).sorted() {
+            let pods: [PodRecord] = view.scheduling.pods(on: id).filter { !$0.isDoubted }
+            let isCutOff: Bool = down[id] != nil || view.verdict.detached.contains(id)
+            let leased: [PodRecord] = isCutOff ? leasedLeaves(pods, of: id, view, immovable: &immovable) : []
+            let isDue: Bool = down[id].map { isLost(id, since: $0, pods, view) } ?? view.scheduling.has(.unreached, id)
+            guard !pods.isEmpty, isDue, view.now >= nextEviction[id] ?? .zero else { continue }
+            let commands: [StateCommand] =
+                down[id] == nil
+                ? evict(pods, fromUnfit: id, leased: leased, view) : evict(pods, fromDown: id, leased: leased, view)
+            nextEviction[id] = view.now + (commands.isEmpty ? Reconciler.interval : Reconciler.repeatNews)
+            news += commands
         }
         immovableLeaves = immovable
         news += endLeases(view)
@@ -59,28 +54,82 @@ extension Reconciler {
         return news
     }
 
-    /// The pods that stay with a silent node for now, because a replacement would start their work from the beginning:
-    /// pods of Jobs, leaves that run a shard, and workers with reserved jobs. A reservation still ends with its time to
-    /// run.
-    private func spared(_ pods: [PodRecord], of id: NodeID, downSince: MonotonicTime, _ view: View) -> [PodRecord] {
-        guard view.levelToJoin >= FeatureLevel.silentNodes, !hasEnded(id, view),
-            view.now - downSince < view.options.silentNodeGrace
-        else {
-            return []
-        }
-        return busy(pods, view)
+    private func isLost(_ id: NodeID, since: MonotonicTime, _ pods: [PodRecord], _ view: View) -> Bool {
+        view.now - since >= timeout(with: view.membership.member(id), id, pods) && !isSettling(id, view)
     }
 
-    func busy(_ pods: [PodRecord], _ view: View) -> [PodRecord] {
-        let workers = WorkerIndex(view.queues)
-        return pods.filter { pod in
-            guard pod.canBeSpared else { return false }
-            if case .gather(let id) = pod.owner {
-                return view.scatter[id]?.status.runningShards.contains { $0.pod == pod.name } ?? false
+    func isSettling(_ id: NodeID, _ view: View) -> Bool {
+        view.outages.isSettling(id, grace: view.options.silentNodeGrace) && !havePodsEnded(on: id, view)
+    }
+
+    private func havePodsEnded(on id: NodeID, _ view: View) -> Bool {
+        hasEnded(id, view) && !keepsPods(view.membership.member(id))
+    }
+
+    private func evict(_ pods: [PodRecord], fromDown id: NodeID, leased: [PodRecord], _ view: View) -> [StateCommand] {
+        let rule = EvictionRule(for: id, view)
+        let haveEnded: Bool = havePodsEnded(on: id, view)
+        var spared: [PodRecord] = leased
+        if !haveEnded, view.levelToJoin >= FeatureLevel.silentNodes {
+            // The log keeps standalone and pinned pods on their node anyway, and says in their status that it is down.
+            let running: [PodRecord] = pods.filter { pod in
+                guard !pod.mustBeSingle, !pod.spec.sharesDirectory else { return false }
+                return rule.isWithinGrace(pod) || pod.canBeSpared && pod.owner != nil && !pod.isPinned
             }
-            guard case .pattern(let kind, _) = pod.owner else { return false }
-            return kind == "Job" || workers.isBusy(pod)
+            spared += running.without(rule.evicted(among: running))
         }
+        let lost: [PodRecord] = pods.without(spared)
+        var reports: [PodReport] = lost.filter(\.endsWithLostNode).map {
+            $0.eviction(from: id, because: rule.reason, gone: $0.owner != nil)
+        }
+        // The command `nodeSilent` spares only pods in the phase Running, so it must wait for the others' grace period.
+        guard spared.allSatisfy(\.canBeSpared) else {
+            reports += lost.filter(\.isLiveSingleton).map { $0.doubt(by: id) }
+            return reports.isEmpty ? [] : [.scheduling(.report(reports))]
+        }
+        guard !lost.isEmpty || spared.contains(where: \.mayServe) else { return [] }
+        var news: [StateCommand] = reports.isEmpty ? [] : [.scheduling(.report(reports))]
+        news.append(.scheduling(spared.isEmpty ? .nodeDown(id) : .nodeSilent(id, sparing: spared.map(\.name))))
+        // Release reserved jobs only if the pods have certainly ended. Behind a partition, workers keep running until
+        // their jobs' time to run has passed.
+        for pod in pods where haveEnded && !pod.mustBeSingle { news += release(pod, view) }
+        return news
+    }
+
+    private func evict(_ all: [PodRecord], fromUnfit id: NodeID, leased: [PodRecord], _ view: View) -> [StateCommand] {
+        let isDetached: Bool = view.verdict.detached.contains(id)
+        guard !isDetached || view.outages.timeCutOff(id).elapsed >= UnfitTimes.firstAnswer else { return [] }
+        let rule = EvictionRule(for: id, view)
+        let pods: [PodRecord] = all.without(leased).filter { pod in
+            if isDetached, isStoppingUnderLease(pod, on: id, view) { return false }
+            return pod.deleting ? isDetached : !pod.status.phase.isTerminal
+        }
+        let evicted: [PodRecord] = rule.evicted(among: pods)
+        // A pod that must not run twice is stopped by its node, if that can still learn of it.
+        let stopped: [PodRecord] = isDetached ? [] : evicted.filter { $0.mustBeSingle || $0.spec.sharesDirectory }
+        var reports: [PodReport] = stopped.map { $0.eviction(from: id, because: rule.reason, gone: false) }
+        reports += evicted.without(stopped).filter { !$0.isLiveSingleton }.map {
+            $0.eviction(from: id, because: rule.reason, gone: true)
+        }
+        if isDetached {
+            // ``endLeases(_:)`` frees the singletons that are marked here.
+            let areLeasesOver: Bool = view.now - lastChance(of: id, now: view.now) >= view.options.podLease
+            reports += (areLeasesOver ? pods : evicted).filter { $0.isLiveSingleton && !$0.isPinned }.map {
+                $0.doubt(by: id)
+            }
+        }
+        return (reports.isEmpty ? [] : [.scheduling(.report(reports))])
+            + stopped.map { .scheduling(.deletePods([$0.name])) }
+    }
+
+    /// Whether the pod is a leaf that cannot learn that it must stop, and may still write into a shared directory.
+    private func isStoppingUnderLease(_ pod: PodRecord, on id: NodeID, _ view: View) -> Bool {
+        guard pod.shouldStop, pod.spec.sharesDirectory, let job = pod.gather.flatMap({ view.scatter[$0] }) else {
+            return false
+        }
+        let leases: LeafLeases = view.leafLeases(of: job)
+        guard let leaf = leases.leaves[pod.name] else { return false }
+        return !leaf.isMovable || view.now - lastChance(of: id, now: view.now) < leases.timeout
     }
 
     /// The leaf pods on a node that is down which must not be replaced yet, because their lease has not ended and they
@@ -92,7 +141,7 @@ extension Reconciler {
         -> [PodRecord]
     {
         let member: Member? = view.membership.member(id)
-        let seemsEnded: Bool = hasEnded(id, view) && !keepsPods(member)
+        let seemsEnded: Bool = havePodsEnded(on: id, view)
         // Between hosts, a firewall that refuses connections looks like an agent that has ended with its pods. So a
         // movable leaf keeps its pod until its lease expires. An immovable leaf loses it, or the job could never go on.
         if seemsEnded, member?.state == .left || member?.address.isLoopback == true { return [] }
@@ -163,7 +212,13 @@ extension Reconciler {
                 if pod.isPinned, view.levelToJoin >= FeatureLevel.silentNodes, !view.scheduling.isRetired(id) {
                     continue
                 }
-                reports.append(pod.report(by: id, gone: true))
+                let rule = EvictionRule(for: id, view)
+                // A pod without a lease may still run, so it is of no use to end it if it has nowhere to go.
+                if pod.mayOverlap, !havePodsEnded(on: id, view), !view.scheduling.isRetired(id), !rule.canMove(pod) {
+                    continue
+                }
+                let why: String = (pod.mayOverlap ? "" : "its lease has ended; ") + rule.reason
+                reports.append(pod.eviction(from: id, because: why, gone: true))
             }
         }
         doubtedSince = doubted
@@ -173,5 +228,28 @@ extension Reconciler {
     /// The commands that release the jobs that the containers of a lost pod had reserved.
     private func release(_ pod: PodRecord, _ view: View) -> [StateCommand] {
         pod.holders.filter { view.queues.holdsJobs($0) }.map { .queue(.releaseHolder($0)) }
+    }
+}
+
+extension PodRecord {
+    fileprivate var isLiveSingleton: Bool { mustBeSingle && !status.phase.isTerminal }
+
+    /// Whether the pod is taken from a node that is down, instead of waiting for that node or for its lease.
+    fileprivate var endsWithLostNode: Bool {
+        guard !mustBeSingle, !status.phase.isTerminal else { return false }
+        return owner == nil ? spec.restartPolicy == .never && status.phase == .running : !isPinned
+    }
+
+    /// The report that ends the renewals of a singleton's lease.
+    fileprivate func doubt(by node: NodeID) -> PodReport {
+        let why: String = "the pod's node cannot report, and the pod may still run there until its lease ends"
+        return report(by: node, status: PodStatus(reason: PodRecord.unknown, message: why), gone: false)
+    }
+}
+
+extension [PodRecord] {
+    fileprivate func without(_ others: [PodRecord]) -> [PodRecord] {
+        let uids: Set<UInt64> = Set(others.map(\.uid))
+        return filter { !uids.contains($0.uid) }
     }
 }

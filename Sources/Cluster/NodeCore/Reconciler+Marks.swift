@@ -31,7 +31,7 @@ extension Reconciler {
     }
 
     private func isGivenUp(_ id: NodeID, _ view: View) -> Bool {
-        guard let times = view.unfitTimes[id] else { return false }
+        guard let times = view.unfitTimes[id] else { return view.verdict.recovering.contains(id) }
         return times.detached != nil || view.scheduling.has(.unreached, id)
             || view.now - times.first >= Reconciler.blameDelay
     }

@@ -45,6 +45,7 @@ struct Reconciler: Sendable {
         var gatheredCommands: Int
         var verdict: NodeVerdict = NodeVerdict()
         var unfitTimes: [NodeID: UnfitTimes] = [:]
+        var outages: NodeOutages
     }
 
     enum Effect: Sendable {
@@ -61,13 +62,12 @@ struct Reconciler: Sendable {
     var ended: Set<NodeID> = []
     /// When the host of a member that still counts as present last refused a connection.
     private(set) var refusedAt: [NodeID: MonotonicTime] = [:]
-    /// When this leader last proposed the entry that declares each of these members down.
-    var toldDown: [NodeID: MonotonicTime] = [:]
+    /// When this leader next looks at the pods of each member that is down or given up.
+    var nextEviction: [NodeID: MonotonicTime] = [:]
     /// For each pod that may still be running on a node that is down, by uid: since when this leader has known that.
     var doubtedSince: [UInt64: MonotonicTime] = [:]
     /// The uids of leaf pods that stay on their node although it is down, because no other node could run their shards.
     var immovableLeaves: Set<UInt64> = []
-    var nextEviction: MonotonicTime = .zero
     var nextMarks: MonotonicTime = .zero
     /// See ``ScatterNode/imageSince``. Every node keeps this, so that a new leader knows it.
     var imagesSince: [String: MonotonicTime] = [:]
@@ -106,7 +106,7 @@ struct Reconciler: Sendable {
     mutating func forget(_ id: NodeID) {
         (downSince[id], refusedAt[id]) = (nil, nil)
         ended.remove(id)
-        toldDown[id] = nil
+        nextEviction[id] = nil
     }
 
     /// Records that the process of a member that is down has ended, as shown by its host refusing connections.
@@ -174,7 +174,6 @@ struct Reconciler: Sendable {
         if !view.raft.isChangingConfiguration, let step = voterPlan(view).next { effects.append(.configure(step)) }
         effects += tendMarks(view).map { .submit(.scheduling($0)) }
         effects += clearLostPods(view).map { .submit($0) }
-        effects += clearUnfitNodes(view, using: &generator).map { .submit(.scheduling($0)) }
         effects += tendWorkloads(view).map { .submit(.scheduling(.workload($0))) }
         // Plan the scatter jobs before placing pods, because the plan decides which leaf pods may be placed.
         let scatterSteps: [StateCommand] = tendScatterJobs(view)
@@ -356,6 +355,7 @@ struct Reconciler: Sendable {
                 var node = ScatterNode($0, member: view.membership.member($0.id))
                 node.hasEnded = hasEnded($0.id, view)
                 node.imageSince = node.image.flatMap { imagesSince[$0] } ?? view.now
+                if isSettling($0.id, view) { node.isPresent = true }
                 if view.scheduling.has(.unreached, $0.id) { node.isPresent = false }
                 return node
             }
@@ -406,7 +406,7 @@ extension Reconciler.View {
     }
 
     var roster: Roster {
-        Roster(membership: membership, scheduling: scheduling, configured: raft.configuration.members)
+        Roster(membership: membership, scheduling: scheduling, verdict: verdict, configured: raft.configuration.members)
     }
 
     /// The members as the scheduler sees them. A new node gets pods once it has log entries, which the leader learns
@@ -525,7 +525,8 @@ extension NodeCore {
             queues: state.queues, leases: state.leases,
             membership: membership, level: state.level, levelToJoin: levelToJoin,
             isStopping: shutdown != nil, minute: clocks.minute(now: now), now: now,
-            gatheredCommands: router.leading.gathered.count, verdict: fitness.verdict, unfitTimes: fitness.times)
+            gatheredCommands: router.leading.gathered.count, verdict: fitness.verdict, unfitTimes: fitness.times,
+            outages: fitness.outages)
         return reconciler.run(view, using: &generator)
     }
 

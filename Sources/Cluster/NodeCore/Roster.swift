@@ -10,6 +10,7 @@ import Scheduling
 struct Roster {
     let membership: Membership
     let scheduling: SchedulingMachine
+    let verdict: NodeVerdict
     /// The voters and learners.
     let configured: [NodeID]
 
@@ -24,8 +25,7 @@ struct Roster {
         scheduling.has(.emptying, id) || scheduling.isRetired(id) || isWorker(id)
     }
 
-    /// Whether the node is alive in gossip and is not marked as unreached by the leader.
-    func isReachable(_ id: NodeID) -> Bool { membership.member(id)?.state == .alive && !scheduling.has(.unreached, id) }
+    func isReachable(_ id: NodeID) -> Bool { condition(of: id).isReachable }
 
     /// The nodes that can take over data now.
     var homes: [NodeID] { configured.filter { isReachable($0) && !givesUpCopies($0) } }
@@ -52,7 +52,9 @@ struct Roster {
 
 extension NodeCore {
     var roster: Roster {
-        Roster(membership: membership, scheduling: state.scheduling, configured: raft?.configuration.members ?? [])
+        Roster(
+            membership: membership, scheduling: state.scheduling, verdict: fitness.verdict,
+            configured: raft?.configuration.members ?? [])
     }
 
     /// Ends this process if it is a worker node and the cluster's feature level is too low to record that. Otherwise a

@@ -30,6 +30,10 @@ import Testing
         #expect(verdict(cut: [(1, 2), (2, 1)]) { $0[marked].isMarked = true }.unfit == [Trio.id(marked): .link])
     }
 
+    @Test(arguments: [1, 2]) func aBadLinkIsBlamedOnTheEndWithAFullDisk(full: Int) {
+        #expect(verdict(cut: [(1, 2)]) { $0[full].ailment = .diskFull }.unfit == [Trio.id(full): .link])
+    }
+
     @Test func aLinkToALostNodeCostsNoOther() {
         #expect(verdict(cut: [(2, 1)]) { $0[2].ailment = .diskFailed }.unfit == [Trio.id(2): .disk(.diskFailed)])
     }

@@ -39,6 +39,8 @@ struct Trio {
     var stuckFence = false
     /// The errors in each node's log.
     var errors: [[String]] = [[], [], []]
+    /// The subjects of each node's `pod.evict` events.
+    var evictions: [[JSONValue]] = [[], [], []]
     /// Nodes whose process does not run.
     var down: Set<Int> = []
     let queueMemory: [Int?]
@@ -178,6 +180,7 @@ struct Trio {
             if !stuckFence { arrivals.append((node, .fencePersisted)) }
         case .respond(let id, let response): responses[id] = response
         case .log(.error, let text): errors[node].append(text)
+        case .event(let event) where event.kind == "pod.evict": evictions[node].append(event.subject)
         case .fenced(let why): ended[node] = why
         case .datagram(let bytes, let to):
             if let message = NodeCore.raftMessage(in: bytes) {

@@ -112,10 +112,48 @@ extension Trio {
         #expect(scene.trio.leader == third)
         let problems = try scene.trio.nodeProblems(at: third)
         #expect(problems == ["nodeUnreachable: n\(scene.node): connections fail between n\(ends[0]) and n\(ends[1])"])
+        #expect(scene.pods.filter { !$0.deleting }.map(\.name) == ["single-0", "tied-0"])
+        scene.trio.run(.seconds(50))
         #expect(scene.pods.filter { !$0.deleting }.map(\.name) == ["tied-0"])
+        #expect(scene.trio.evictions[third].map { $0["name"] } == ["web-0", "single-0"])
         scene.trio.lacksStreams = { _, _ in false }
         scene.trio.run(.seconds(6))
         #expect(try scene.trio.nodeProblems(at: third) == [] && scene.trio.leader == third)
+    }
+
+    @Test func aNodeThatRelapsesKeepsItsPodsAndItsVoteWhileItRecovers() throws {
+        var scene = try Scene()
+        let (leader, node) = (scene.leader, scene.node)
+        func conditions() throws -> Set<String?> {
+            Set(
+                try scene.trio.cores.map {
+                    try $0.document(.members).get()["members"]?.arrayValue?[node]["condition"]?.stringValue
+                })
+        }
+        for (number, afterwards) in [(UInt32(1), "healthy"), (2, "recovering")] {
+            scene.trio.loses = { _, to, kind in to == node && kind == .raft }
+            _ = scene.trio.put(number, at: leader)
+            scene.trio.run(.seconds(9))
+            #expect(try conditions() == ["unhealthy"])
+            scene.trio.loses = { _, _, _ in false }
+            scene.trio.run(.seconds(5))
+            #expect(try conditions() == [afterwards])
+        }
+        #expect(try scene.trio.cores[leader].document(.status).get()["toleratedFailures"] == 1)
+        #expect(scene.trio.cores[leader].scatterNodes.count { $0.isUsable } == 2)
+        scene.trio.run(.seconds(15))
+        #expect(try conditions() == ["healthy"] && scene.pods.count == 3)
+    }
+
+    @Test func aPodThatFitsNowhereElseWaitsForASilentNodeAndSaysSo() throws {
+        var scene = try Scene()
+        scene.trio.down = [scene.node]
+        scene.trio.run(.seconds(10))
+        #expect(scene.pods.map(\.name) == ["single-0", "tied-0"] && !scene.pods.contains { $0.isReady })
+        scene.trio.run(.seconds(60))
+        #expect(scene.pods.map(\.name) == ["tied-0"])
+        let status = try scene.trio.cores[scene.leader].document(.pod("tied-0")).get()["status"]
+        #expect(status?["message"]?.stringValue?.hasSuffix("no other node can take the pod") == true)
     }
 
     @Test func aLeaderWithoutStreamsIsReplaced() throws {

@@ -115,10 +115,13 @@ struct LinkWatch: Sendable {
     }
 
     /// Returns the test that must follow at once, if any.
-    mutating func tested(_ test: LinkTest, _ outcome: LinkTest.Outcome) -> LinkTest? {
+    /// - Parameter isAlone: whether this node has heard nobody during the test. It is then cut off itself, and must not
+    ///   return with findings against sound nodes.
+    mutating func tested(_ test: LinkTest, _ outcome: LinkTest.Outcome, isAlone: Bool = false) -> LinkTest? {
         guard var link = links[test.peer], link.isUnderWay else { return nil }
         switch outcome {
         case _ where !link.member.state.isPresent: link.isListening = outcome == .delivered
+        case _ where isAlone && outcome != .delivered: link.streak = (nil, 0)
         case .stalled where !test.hasSmallSegments: return link.test(inSmallSegments: true)
         case .stalled: link.count(.noData)
         case .notConnected: link.count(.noConnection)

@@ -10,11 +10,15 @@ struct FitnessNotes: Sendable {
     var disk: DiskPace = DiskPace()
     /// The members that have refused a stream because they are fenced, and have sent nothing since.
     var fenced: Set<NodeID> = []
+    /// When anything last arrived from another node.
+    var heardAt: MonotonicTime = .zero
     /// What the running members gossip; nil after a change.
     var reports: [NodeVerdict.Report]?
     fileprivate(set) var gossiped: [PeerFinding] = []
     fileprivate(set) var verdict: NodeVerdict = NodeVerdict()
     fileprivate(set) var times: [NodeID: UnfitTimes] = [:]
+    fileprivate(set) var outages: NodeOutages = NodeOutages()
+    fileprivate var relapses: Relapses = Relapses()
     fileprivate(set) var refusal: CoterieError?
     fileprivate var reviewedAt: MonotonicTime = .zero
     fileprivate var handoverAt: MonotonicTime?
@@ -24,7 +28,7 @@ struct FitnessNotes: Sendable {
 /// Since when a node has been unfit, has had its present cause, and has been unable to use the log.
 struct UnfitTimes: Sendable {
     /// A new leader takes an unfit node for detached until its first acknowledgement, which comes within this time.
-    private static let firstAnswer: TimeSpan = .seconds(2)
+    static let firstAnswer: TimeSpan = .seconds(2)
 
     var first: MonotonicTime
     var cause: MonotonicTime
@@ -48,10 +52,16 @@ extension NodeCore {
         let reports: [NodeVerdict.Report] = fitness.reports ?? readReports()
         reviewLog(reports)
         let fences: [PeerFinding] = fitness.fenced.map { PeerFinding(peer: $0.short, kind: .fenced) }
+        let losses: [PeerFinding] = raftDatagrams.lossyPeers(now: now).map {
+            PeerFinding(peer: $0.short, kind: .losesPackets)
+        }
+        let marked: [NodeID] = state.scheduling.nodes(with: .unreached)
+        let recoveries: [PeerFinding] = reviewRelapses(of: marked, among: reports)
         // This node judges links by the same shortened list as the others, or they would disagree about the best leader.
-        let own: [PeerFinding] = (fitness.links.findings + fences).limited + fitness.log.findings
+        let own: [PeerFinding] = (fitness.links.findings + fences + losses).limited + fitness.log.findings + recoveries
         fitness.gossiped = own.limited
         adopt(verdict(from: reports, own: own))
+        reviewOutages(marked: marked)
         effects += fitness.links.dueTests(now: now).map { .testLink($0) }
         handOverToBetterLeader()
         let refusal: CoterieError? = ownRefusal
@@ -64,13 +74,31 @@ extension NodeCore {
         fitness.links.doubt(peer)
     }
 
-    /// Why a running member cannot work; nil if it can. The mark counts too, because a leader of an earlier release
-    /// gossips no findings.
-    func unfitReason(of member: Member) -> String? {
-        guard member.state.isPresent, fitness.verdict.unfit[member.id] != nil || isUnreached(member.id) else {
-            return nil
+    /// Whether this node has been unable to work with a leader for so long that its clients should try another node.
+    public func isCutOff(for span: TimeSpan) -> Bool {
+        fitness.refusal != nil || raft?.leader == nil && now - (leaderLost ?? now) >= span
+    }
+
+    private mutating func reviewOutages(marked: [NodeID]) {
+        let known: [NodeID] = reconciler.downSince.keys + (raft?.configuration.members ?? [])
+        let down: Set<NodeID> = Set(known.filter { membership.member($0)?.state.isPresent != true })
+        fitness.outages.review(
+            down: down, verdict: fitness.verdict, marked: marked, hasQuorum: raft?.leader != nil, now: now)
+    }
+
+    /// Returns the leader's findings. No node waits while most of the others are unusable too.
+    private mutating func reviewRelapses(of marked: [NodeID], among reports: [NodeVerdict.Report]) -> [PeerFinding] {
+        let nodes: [Relapses.Marked] = marked.compactMap(membership.member).filter(\.state.isPresent).map { member in
+            Relapses.Marked(
+                id: member.id, startCounter: member.startCounter,
+                isFaulty: fitness.outages.timeUnusable(member.id).elapsed >= UnfitTimes.firstAnswer,
+                losesPackets: fitness.verdict.lossyLinks.contains { $0.touches(member.id) })
         }
-        return fitness.verdict.reason(for: member, name: displayName)
+        fitness.relapses.review(nodes, grace: options.silentNodeGrace, now: now)
+        guard !fitness.relapses.waiting.isEmpty, raft?.isLeader == true,
+            reports.count(where: { $0.ailment == nil && !marked.contains($0.id) }) * 2 >= reports.count
+        else { return [] }
+        return fitness.relapses.waiting.map { PeerFinding(peer: $0.short, kind: .recovering) }
     }
 
     private mutating func readReports() -> [NodeVerdict.Report] {
@@ -140,13 +168,14 @@ extension NodeCore {
         if verdict.narrowLinks.isEmpty != earlier.narrowLinks.isEmpty {
             effects.append(.useSmallSegments(!verdict.narrowLinks.isEmpty))
         }
-        for id in Set(verdict.unfit.keys).union(earlier.unfit.keys).sorted()
-        where verdict.unfit[id] != earlier.unfit[id] {
-            let isUnfit: Bool = verdict.unfit[id] != nil
+        let were: Set<NodeID> = earlier.recovering.union(earlier.unfit.keys)
+        let are: Set<NodeID> = verdict.recovering.union(verdict.unfit.keys)
+        for id in were.union(are).sorted()
+        where verdict.unfit[id] != earlier.unfit[id] || were.contains(id) != are.contains(id) {
             guard raft?.isReady == true, let member = membership.member(id), member.state.isPresent else { continue }
-            let news: String =
-                isUnfit ? "gets no work: " + verdict.reason(for: member, name: displayName) : "works again"
-            effects.append(.log(isUnfit ? .warning : .info, "node \(member.name) \(news)"))
+            let state: String = were.contains(id) ? "still gets no work: " : "gets no work: "
+            let news: String = are.contains(id) ? state + verdict.reason(for: member, name: displayName) : "works again"
+            effects.append(.log(are.contains(id) ? .warning : .info, "node \(member.name) \(news)"))
         }
     }
 

@@ -4,6 +4,8 @@ import Model
 
 extension NodeVerdict {
     private static let namedLinks: Int = 3
+    static let recoveringText: String =
+        "its fault may return, so it must work for up to three minutes before it gets new pods"
 
     /// The text that follows "node NAME is unhealthy:" for a node that is unfit or marked.
     func reason(for member: Member, name: (NodeID) -> String) -> String {
@@ -11,6 +13,9 @@ extension NodeVerdict {
         case .disk(let ailment): ailment.text
         case .link: "\(linkText(of: member.id, name: name)) (TCP port \(member.address.port))"
         case .catchingUp: "it is catching up with the log"
+        case nil where recovering.contains(member.id): NodeVerdict.recoveringText
+        case .stalled where lossyLinks.contains(where: { $0.touches(member.id) }):
+            "its link loses too many packets for the log"
         case .stalled, nil: member.unreachedText
         }
     }

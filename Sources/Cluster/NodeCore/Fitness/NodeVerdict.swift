@@ -39,6 +39,10 @@ struct NodeVerdict: Equatable, Sendable {
     /// One end of each bad link. These nodes are unfit, unless that would leave no majority.
     private(set) var blamed: Set<NodeID> = []
     private(set) var lagging: Set<NodeID> = []
+    /// The nodes that get no new pods yet, even if they are not unfit any more.
+    private(set) var recovering: Set<NodeID> = []
+    /// The links that lose many packets. They cost no node by themselves.
+    private(set) var lossyLinks: [Link] = []
     private(set) var badLinks: [Link] = []
     /// The links that carry only small segments. They cost no node.
     private(set) var narrowLinks: [Link] = []
@@ -83,6 +87,8 @@ struct NodeVerdict: Equatable, Sendable {
         switch kind {
         case .noConnection, .noData: badLinks.append(Link(from: reporter, to: peer.id, kind: kind))
         case .noLargePackets: narrowLinks.append(Link(from: reporter, to: peer.id, kind: kind))
+        case .losesPackets: lossyLinks.append(Link(from: peer.id, to: reporter, kind: kind))
+        case .recovering: if peer.isMarked, leader == nil || reporter == leader { recovering.insert(peer.id) }
         case .fenced: break
         case .lagging: lagging.insert(peer.id)
         case .stalled, .catchingUp:
@@ -99,9 +105,12 @@ struct NodeVerdict: Equatable, Sendable {
         while !open.isEmpty {
             let partners: [NodeID: Set<NodeID>] = NodeVerdict.partners(open)
             let accused: Set<NodeID> = Set(open.map(\.to))
-            // Between equals the earlier choice stays, so that pods do not move back and forth.
+            // An ailing node takes no pods anyway. Between equals the earlier choice stays, so that pods do not move back
+            // and forth.
             func guilt(_ node: Report) -> [Int] {
-                let ties: [Bool] = [node.isMarked, !node.isVoter, accused.contains(node.id), node.id != leader]
+                let ties: [Bool] = [
+                    node.ailment != nil, node.isMarked, !node.isVoter, accused.contains(node.id), node.id != leader,
+                ]
                 return [detached.contains(node.id) ? 1 : 0, partners[node.id]?.count ?? 0] + ties.map { $0 ? 1 : 0 }
             }
             let ends: [Report] = reports.filter { partners[$0.id] != nil }

@@ -13,12 +13,20 @@ struct PeerFinding: Hashable, Sendable {
         case stalled = 5
         case catchingUp = 6
         case lagging = 7
+        /// The leader keeps the peer given up for a while after its fault: see ``Relapses``.
+        case recovering = 8
+        case losesPackets = 9
 
         var blocksStreams: Bool { self == .noConnection || self == .noData }
 
-        /// How many findings of this kind a node gossips. Together they fit into a member's record.
-        var gossipLimit: Int { self == .noConnection ? 5 : self == .fenced || self == .lagging ? 1 : 2 }
+        /// How many findings of this kind a node gossips.
+        var gossipLimit: Int {
+            self == .noConnection || self == .recovering ? 5 : self == .fenced || self == .lagging ? 1 : 2
+        }
     }
+
+    /// How many findings fit into a member's record.
+    fileprivate static let gossipLimit: Int = 17
 
     /// The short form of the peer's id.
     var peer: UInt64
@@ -28,7 +36,8 @@ struct PeerFinding: Hashable, Sendable {
 extension [PeerFinding] {
     /// The findings that are gossiped, in a fixed order.
     var limited: [PeerFinding] {
-        Dictionary(grouping: self, by: \.kind).sorted { $0.key.rawValue < $1.key.rawValue }
+        let all: [PeerFinding] = Dictionary(grouping: self, by: \.kind).sorted { $0.key.rawValue < $1.key.rawValue }
             .flatMap { kind, findings in findings.sorted { $0.peer < $1.peer }.prefix(kind.gossipLimit) }
+        return Array(all.prefix(PeerFinding.gossipLimit))
     }
 }

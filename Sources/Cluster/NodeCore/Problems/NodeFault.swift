@@ -13,9 +13,11 @@ struct NodeFault: Sendable {
         case fenced
         /// The node's process exists, but does not answer.
         case frozen
-        /// These two carry a text that names the ends of the links.
+        /// These three carry a text that names the ends of the links.
         case badLinks(SocketAddress, String)
         case narrowLinks(String)
+        case lossyLinks(String)
+        case recovering
         case slowDisk
         case catchingUp
         case wrongClock(seconds: Int64)
@@ -56,10 +58,15 @@ extension NodeCore {
         if member.state == .dead { return isWorker ? [] : [causeOfSilence(of: member.id)] }
         guard member.state.isPresent, let meta else { return [] }
         let narrow: [NodeVerdict.Link] = fitness.verdict.narrowLinks
+        let lossy: [NodeVerdict.Link] = fitness.verdict.lossyLinks
+        // The datagrams that show a loss go to and from the leader, so the other end is the more telling one.
+        let lossyEnd: NodeID? = lossy.first.map { $0.to == raft?.leader ? $0.from : $0.to }
         let causes: [NodeFault.Cause?] = [
             logOrLinkFault(of: member), meta.ailment.map { .ailment($0) }, meta.lacksNftables ? .noNftables : nil,
             meta.hasSlowDisk ? .slowDisk : nil, meta.clockError == 0 ? nil : .wrongClock(seconds: meta.clockError),
             narrow.first?.to == member.id ? .narrowLinks(NodeVerdict.ends(of: narrow, name: displayName)) : nil,
+            lossyEnd == member.id ? .lossyLinks(NodeVerdict.ends(of: lossy, name: displayName)) : nil,
+            condition(of: member.id) == .recovering ? .recovering : nil,
         ]
         return causes.compactMap { $0 }
     }
@@ -79,7 +86,7 @@ extension NodeCore {
         }
         if verdict.unfit[member.id] == .catchingUp || verdict.lagging.contains(member.id) { return .catchingUp }
         let isExplained: Bool = (member.ailment ?? .noSandbox) != .noSandbox
-        return isExplained || unfitReason(of: member) == nil ? nil : .unreached(member.address)
+        return isExplained || condition(of: member.id) != .givenUp ? nil : .unreached(member.address)
     }
 
     /// The faults of all members. Leaves out a dead node that was removed, or whose name a live node has taken.

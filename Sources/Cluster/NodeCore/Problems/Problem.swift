@@ -11,13 +11,14 @@ struct Problem: Sendable {
         case unsentLogs, cannotConvert, noMaster, cannotCampaign, notDelivering, losingInput, emptyService
         case outdatedImage
         case scatterFailed, scatterWaiting, cannotWork, noWorkers, failingJobs, buriedJobs
-        case smallPackets, slowDisk, catchingUp
+        case smallPackets, lossyLink, slowDisk, catchingUp, nodeRecovering
         case throttled, partialAnswers, slowShard, slowJob, queueBehind, growingBacklog, skippedRuns
 
         /// Whether the kind is only a notice: the work is merely slow, which its owner may have intended.
         var isNotice: Bool {
             [
-                .smallPackets, .slowDisk, .catchingUp, .throttled, .partialAnswers, .slowShard, .slowJob, .queueBehind,
+                .smallPackets, .lossyLink, .slowDisk, .catchingUp, .nodeRecovering, .throttled, .partialAnswers,
+                .slowShard, .slowJob, .queueBehind,
                 .growingBacklog, .skippedRuns,
             ].contains(self)
         }

@@ -70,6 +70,17 @@ extension ProblemList {
                     "lower the MTU of these hosts' interfaces to what the path carries", describe)
                 notice.message = "large packets are dropped \(ends)"
                 return notice
+            case .lossyLinks(let ends):
+                var notice: Problem = problem(
+                    .lossyLink, "",
+                    "about one heartbeat in ten or more does not arrive, so work is slow and leases may end",
+                    "check the cables, the radio link and the load between these hosts", describe)
+                notice.message = "many packets are lost \(ends)"
+                return notice
+            case .recovering:
+                return problem(
+                    .nodeRecovering, "is recovering", NodeVerdict.recoveringText,
+                    "wait, or restart its agent once the fault is repaired", describe)
             case .slowDisk:
                 return problem(
                     .slowDisk, "has a slow disk", "writes of its log take more than 2 s",
