@@ -14,6 +14,8 @@ struct LinkLimits {
     var takesConnections: Bool = true
     var largestPacket: Int = .max
     var bytesPerSecond: Int?
+    /// The probability that a datagram is lost.
+    var loss: Double = 0
 
     static let cut: LinkLimits = LinkLimits(carriesDatagrams: false, carriesStreams: false)
 

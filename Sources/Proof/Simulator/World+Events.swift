@@ -112,7 +112,7 @@ extension World {
         case .later(let action): try action()
         case .restartIfFailed(let i): if hosts[i].storage?.hasFailed ?? false { restart(i) }
         case .fault:
-            guard !isPeaceful else { return }
+            guard !isPeaceful, !settings.hasLongWork else { return }
             generator = faultPlan.fork()
             schedule(after: random(20_000..<settings.faultPause.nanoseconds / 1_000), .fault)
             if !lasting.isOverdue { try inject() }

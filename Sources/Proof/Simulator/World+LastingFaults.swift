@@ -37,12 +37,16 @@ extension World {
 
     // MARK: - The beginning
 
+    var hasAllVoters: Bool {
+        oracle.replica.level == FeatureLevel.highest
+            && hosts.allSatisfy {
+                $0.configuration?.voters.count == expectedVoters && $0.configuration?.isJoint == false
+            }
+    }
+
     /// Plants the faults as soon as the cluster has all its voters, because only then are the victims a minority.
     func strike() throws {
-        let hasFormed: Bool = hosts.allSatisfy {
-            $0.configuration?.voters.count == expectedVoters && $0.configuration?.isJoint == false
-        }
-        guard hasFormed, let leader, oracle.replica.level == FeatureLevel.highest else {
+        guard hasAllVoters, let leader else {
             guard now - .zero < settings.timeout else { throw Violation("the cluster does not form") }
             lasting.isOverdue = true
             heal()

@@ -46,7 +46,8 @@ extension World {
             reflect(bytes, to: from, from: address)
         }
         if !isPeaceful, traffic.chance(settings.loss) { return }
-        guard limits(from, to).carries(datagram: bytes.count) else { return }
+        let limits: LinkLimits = limits(from, to)
+        guard limits.carries(datagram: bytes.count), limits.loss == 0 || !traffic.chance(limits.loss) else { return }
         let copies = !isPeaceful && traffic.chance(settings.duplication) ? 2 : 1
         for _ in 0..<copies { schedule(after: latency(), .datagram(from: from, to: to, bytes)) }
         repeatLater(bytes, from: from, to: to)

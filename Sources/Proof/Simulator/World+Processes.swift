@@ -35,8 +35,8 @@ extension World {
         if settings.scatterJobs {
             let cpuMilli: UInt64 = UInt64(settings.cores) * 1_000
             options.capacity = ResourceAmounts(memoryBytes: ScatterScene.memoryBytes, cpuMilli: cpuMilli)
-            options.silentNodeGrace = SimulatedRoot.silentGrace
         }
+        options.silentNodeGrace = settings.silentNodeGrace
         options.raft.run = RunID(rawValue: host.id.high &+ UInt64(life) &+ (host.isCopy ? 1 << 32 : 0))
         options.snapshotEntries = settings.snapshotEntries
         options.deadVoterGrace = settings.deadVoterGrace
@@ -166,7 +166,13 @@ extension World {
             try checkPods()
         case .changed(let topics): if !topics.isDisjoint(with: [.members, .leader]) { keepStreams(of: host) }
         case .testLink(let test): run(test, from: i)
-        case .useSmallSegments(let areNeeded): host.usesSmallSegments = areNeeded
+        case .useSmallSegments(let areNeeded):
+            host.usesSmallSegments = areNeeded
+            // The agent closes its streams with full segments at once, instead of waiting for each to stall.
+            for peer in hosts.indices
+            where areNeeded && links[link(i, peer)].isOpen && !links[link(i, peer)].hasSmallSegments {
+                breakLink(from: i, to: peer, confirm: true)
+            }
         case .detached(let why): host.detachedSince = why == nil ? nil : host.detachedSince ?? now
         case .event, .audit, .trimMemory: break
         case .log(let level, let text):

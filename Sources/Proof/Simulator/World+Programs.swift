@@ -18,6 +18,8 @@ extension World {
         if client.role != .probe, isPeaceful, isOver(client) { return endSessions(of: client) }
         switch client.role {
         case _ where lasting.isOverdue: break
+        case .controller where settings.hasLongWork: keepLongPods(client)
+        case .submitter where settings.hasLongWork: try submitLongJob(client)
         case .producer: produce(client)
         case .worker: reserve(client)
         case .elector: run(client)

@@ -67,6 +67,8 @@ extension World {
         public var unfitNodes: Int = 0
         /// Nodes that the cluster gave up for a lasting fault.
         public var givenUpNodes: Int = 0
+        /// Long processes that have outlasted a passing fault, counted once for each fault.
+        public var survivingProcesses: Int = 0
         /// Writes of job data that had to wait because a node's storage budget was used up.
         public var refusedWrites: Int = 0
         /// Times that a new root took over a job from an earlier root, and commits of deposed roots that were refused.
@@ -146,6 +148,7 @@ extension World {
             a.emptiedNodes += b.emptiedNodes
             a.unfitNodes += b.unfitNodes
             a.givenUpNodes += b.givenUpNodes
+            a.survivingProcesses += b.survivingProcesses
             a.refusedWrites += b.refusedWrites
             a.replacedRoots += b.replacedRoots
             a.fencedCommits += b.fencedCommits

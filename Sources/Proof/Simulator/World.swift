@@ -111,6 +111,7 @@ public final class World {
         if settings.queueMemory != nil { roles = [.producer, .producer, .producer, .observer] }
         roles = settings.resignations ? [.observer] + roles.map { _ in .elector } : [.producer, .worker] + roles
         if settings.scatterJobs { roles = [.submitter] }
+        if settings.hasLongWork { roles = [.submitter, .controller] }
         if settings.onlyUpdatesInPlace { roles = [.controller] }
         for i in 0..<settings.clients {
             clients.append(SimulatedClient(index: i, role: roles[i % roles.count], generator: generator.fork()))
@@ -124,10 +125,12 @@ public final class World {
         // The run may begin with a network split.
         if settings.partitions, generator.chance(0.3) { split() }
         schedule(after: .milliseconds(Int64(200 + generator.next() % 800)), .fault)
-        if settings.lastingFaults.isEmpty {
+        if settings.hasLongWork {
+            after(.seconds(1)) { try $0.awaitLongWork() }
+        } else if settings.lastingFaults.isEmpty {
             schedule(after: settings.chaos, .peace)
         } else {
-            schedule(after: settings.chaos, .later { [weak self] in try self?.strike() })
+            after(settings.chaos) { try $0.strike() }
         }
         planLosses()
         planFences()
@@ -167,6 +170,10 @@ public final class World {
 
     func schedule(after delay: TimeSpan, _ event: Event) { queue.push(event, at: now + delay) }
     func schedule(at time: MonotonicTime, _ event: Event) { queue.push(event, at: max(now, time)) }
+
+    func after(_ span: TimeSpan, _ action: @escaping (World) throws -> Void) {
+        schedule(after: span, .later { [weak self] in if let self { try action(self) } })
+    }
 
     func random(_ range: Range<Int64>) -> TimeSpan {
         .microseconds(range.lowerBound + Int64(generator.next() % UInt64(range.upperBound - range.lowerBound)))

@@ -36,6 +36,11 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     public var hasPlannedChanges: Bool = false
     /// The faults that stay, each at another node. They must leave a majority.
     public var lastingFaults: [LastingFault] = []
+    /// The faults that pass, one after another. If there are any, they are the only faults, and the clients start long work.
+    public var passingFaults: [PassingFault] = []
+    public var endsWithLostHost: Bool = false
+    var hasLongWork: Bool { !passingFaults.isEmpty }
+    public var silentNodeGrace: TimeSpan = .seconds(60)
     public enum Damage: String, Sendable {
         case none
         /// A minority of the voters is damaged. Every committed entry has an intact copy, so everything must heal.
@@ -232,7 +237,7 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     }
 
     public var description: String {
-        let faults =
+        let faults: [String] =
             [
                 crashes ? "crashes" : nil, partitions ? "partitions" : nil, pauses ? "pauses" : nil,
                 diskFaults ? "disk" : nil,
@@ -243,7 +248,7 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
                 upgrade.map { "upgrade \($0.from) to \($0.to)" }, copies > 0 ? "copies" : nil,
                 isHealthy ? "none" : nil, losses > 0 ? "dead voters" : nil, syncTime > .zero ? "slow disks" : nil,
                 reflections > 0 ? "reflections" : nil, queueMemory.map { "queues of \($0) bytes" },
-            ].compactMap { $0 } + lastingFaults.map { "lasting \($0)" }
+            ].compactMap { $0 } + lastingFaults.map { "lasting \($0)" } + passingFaults.map { "passing \($0)" }
         return """
             \(nodes) nodes (\(founders) expect \(expect)), \(clients) clients, loss \(loss), duplication \(duplication), strays \(strays), \
             snapshot every \(snapshotEntries), chaos \(chaos), faults: \(faults.joined(separator: " "))

@@ -31,6 +31,8 @@ public enum WorldTheme: String, Sendable, CaseIterable {
     case chains
     /// Bad links and disks of a minority that stay: see `World+LastingFaults.swift`.
     case lasting
+    /// Long shards and pods under faults that pass: see `World+PassingFaults.swift`.
+    case passing
     /// Scatter jobs and pipelines on disks of unequal size, which fill now and then: see `Scatter/SimulatedEviction.swift`.
     case unequalDisks = "unequal-disks"
 }
@@ -81,6 +83,7 @@ extension WorldSettings {
         case .scatter: submitScatterJobs(seed)
         case .chains: chainScatterJobs(seed)
         case .lasting: keepFaults(seed)
+        case .passing: passFaults(seed)
         case .unequalDisks: makeDisksUnequal(seed)
         case .locks:
             self = withBasicFaults()
@@ -163,6 +166,7 @@ extension WorldSettings {
             (chaos, faultPause) = (.seconds(15), .milliseconds(300))
         }
         scatterJobs = true
+        silentNodeGrace = .seconds(3)
         clients = 3
         timeout = max(timeout, .seconds(90))
         var generator = SeededGenerator(seed: seed)
@@ -208,6 +212,20 @@ extension WorldSettings {
         (damage, diskFaults, largeBodies, loss) = (.none, false, 0.5, min(loss, 0.1))
         quickGossip = generator.chance(0.3)
         (chaos, faultPause, timeout) = (.seconds(3), max(faultPause, .seconds(1)), .seconds(150))
+    }
+
+    /// Sets up a simulation of long work. Any 49 consecutive seeds try each pair of passing faults.
+    private mutating func passFaults(_ seed: UInt64) {
+        let kinds: [PassingFault] = PassingFault.allCases
+        let count = UInt64(kinds.count)
+        self = .quiet(seed: seed)
+        if seed % 4 == 3 { (nodes, expect, founders) = (5, 5, 5) }
+        passingFaults = [kinds[Int(seed % count)], kinds[Int(seed / count % count)]]
+        endsWithLostHost = seed % 3 == 0
+        (scatterJobs, clients, storageBudget) = (true, 2, 3_000)
+        // Each node has a slot left for the shard of a lost one.
+        cores = 2
+        (silentNodeGrace, podLease, timeout) = (.seconds(30), .seconds(30), .seconds(150))
     }
 
     private mutating func upgradeNodes(_ seed: UInt64) {

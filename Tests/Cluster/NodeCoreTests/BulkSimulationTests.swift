@@ -153,6 +153,11 @@ struct BulkSimulationTests {
         #expect(total.givenUpNodes >= 9 && total.committedShards > 0, "\(total)")
     }
 
+    @Test func longWorkOutlastsEachPairOfPassingFaults() {
+        let total = statistics(of: .passing, 0..<49)
+        #expect(total.survivingProcesses > 1_000 && total.replacedRoots > 0, "\(total)")
+    }
+
     @Test func slowDisksStillElectLeaders() {
         let total = statistics(of: .slowDisks, 4..<10)
         #expect(total.leaders > 6 && total.reservations > 6, "\(total)")

@@ -40,7 +40,7 @@ struct RootLedger {
 
     mutating func received(_ message: GatherMessage, from id: LeafID) throws {
         switch message {
-        case .onNode, .started, .returned, .leaving:
+        case .onNode, .started, .returned, .leaving, .redialling:
             guard leaves[id]?.isCurrent == false else { break }
             throw Violation("gather \(job): a leaf sends \(message), which a root of an earlier release does not know")
         default: break

@@ -117,7 +117,7 @@ extension World {
         if !isCalm, chance(0.002) { try disconnect(leaf) }
         if !isCalm, leaf.slots != nil, chance(0.001) { try loseSlots(of: leaf) }
         // An agent that cannot follow the log relays nothing after its grace period.
-        let isCutOff: Bool = now - (hosts[leaf.place.host].detachedSince ?? now) >= SimulatedRoot.silentGrace
+        let isCutOff: Bool = now - (hosts[leaf.place.host].detachedSince ?? now) >= settings.silentNodeGrace
         if leaf.root != nil, isCutOff || hasReplacedRoot(leaf) { try disconnect(leaf) }
         if leaf.root == nil, !isCutOff { try dialRoot(for: leaf) }
         let time: MonotonicTime = hosts[leaf.place.host].localTime(now)
@@ -227,7 +227,7 @@ extension World {
         case .awaitEndOfTurn: leaf.awaitsEndOfTurn = true
         case .wake(let time): leaf.wakeAt = time
         case .exit(let code):
-            if code == LeafMachine.fencedCode {
+            if code == LeafLeases.fencedCode {
                 statistics.fencedLeaves += 1
                 scatter.startedPods.remove(leaf.place)
             }
@@ -255,7 +255,7 @@ extension World {
 
     /// An agent cuts its streams to a pod that has moved off a node that was given up.
     private func hasReplacedRoot(_ leaf: SimulatedLeaf) -> Bool {
-        guard lasting.since != nil, let there = leaf.root?.out.to, there != leaf.place.host,
+        guard lasting.since != nil || settings.hasLongWork, let there = leaf.root?.out.to, there != leaf.place.host,
             let core = hosts[leaf.place.host].core
         else { return false }
         return core.isUnreached(hosts[there].id) && core.podNode(ScatterPods.rootName(leaf.jobID)) != hosts[there].id
@@ -331,7 +331,8 @@ extension World {
         }
     }
 
-    private func beginWork(at leaf: SimulatedLeaf) {
+    func beginWork(at leaf: SimulatedLeaf) {
+        if settings.hasLongWork, !isPeaceful { return }
         if lacksProgram(leaf.place.host) { return finishWork(at: leaf, as: .exited(127), after: random(100..<4_000)) }
         let usual: Range<Int64> = leaf.job?.spec.leaf == Submission.quickCommand ? 100..<4_000 : 0..<60_000
         // Make some shards run longer than the cluster waits for a node that has stopped answering.

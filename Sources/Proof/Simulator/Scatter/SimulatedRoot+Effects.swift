@@ -85,7 +85,12 @@ extension World {
             try root.ledger.received(message, from: id)
             if case .returned(let attempts) = message { world.statistics.returnedShards += attempts.count }
             try world.pass(to: root) { $0.received(message, from: id, isCurrent: isCurrent, now: $1) }
-            if root.link(id) == nil { throw Violation("a leaf sends \(message), which its root does not know") }
+            switch message {
+            // The root closes on purpose: for a leaf that hears nothing, and for one that it has given up.
+            case .redialling, .leafHello: break
+            case _ where root.link(id) == nil: throw Violation("a leaf sends \(message), which its root does not know")
+            default: break
+            }
         }
         incoming.onTurnEnd = { [weak root] world in if let root { try world.endTurn(of: root) } }
     }

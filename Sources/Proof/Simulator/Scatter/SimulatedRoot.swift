@@ -13,9 +13,8 @@ final class SimulatedRoot {
     static let batchResults: Int = 8
     static let resultBytes: Int = 24
     static let statusInterval: TimeSpan = .milliseconds(500)
-    /// The timeouts for silent leaves are shorter than those of a real root, so that they expire within a simulation.
+    /// The timeout for silent leaves is shorter than that of a real root, so that it expires within a simulation.
     static let leafSilence: TimeSpan = .milliseconds(1_200)
-    static let silentGrace: TimeSpan = .seconds(3)
 
     final class Link {
         let id: LeafID

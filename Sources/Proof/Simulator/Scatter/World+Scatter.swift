@@ -61,12 +61,12 @@ struct PodPlace: Hashable {
 
 extension World {
     /// Whether faults of roots, leaves, shards and stores are currently switched off.
-    var isCalm: Bool { isPeaceful || settings.isHealthy }
+    var isCalm: Bool { isPeaceful || settings.isHealthy || settings.hasLongWork }
 
     func planScatterJobs() {
         guard settings.scatterJobs else { return }
         scatter.stores = hosts.map { _ in SimulatedContent() }
-        every(10_000..<30_000) { try $0.runPrograms() }
+        every(settings.hasLongWork ? 100_000..<200_000 : 10_000..<30_000) { try $0.runPrograms() }
         for i in hosts.indices { every(100_000..<400_000) { try $0.keepContent(of: i) } }
         if settings.hasPlannedChanges { every(200_000..<800_000) { try $0.changePlans() } }
         every(500_000..<2_500_000) { world in
