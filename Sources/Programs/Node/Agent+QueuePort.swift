@@ -13,9 +13,12 @@ extension Agent {
             nonisolated(unsafe) let jobSize = { [weak self] (tube: String) in self?.core.jobSize(ofTube: tube) ?? 0 }
             queueServer.jobSizeOfTube = { jobSize($0) }
         }
+        queueServer.isCutOff = { [weak self] in self?.core.isCutOff(for: QueueServer.outcomeTimeout) ?? false }
         queueServer.remoteTubes.peers = { [weak self] in
             guard let self else { return nil }
-            let others = core.membership.members.filter { $0.state == .alive && $0.id != self.directory.id }
+            let others = core.membership.members.filter {
+                self.core.condition(of: $0.id).isReachable && $0.id != self.directory.id
+            }
             return (others.map(\.address), watches.key)
         }
     }

@@ -70,6 +70,8 @@ final class QueueServer {
 
     /// See ``BeanstalkSession/usesPipelines``.
     var usesPipelines = false
+    /// Whether this node has had no leader for ``outcomeTimeout``, or cannot work with it.
+    var isCutOff: (() -> Bool)?
     var onInput: ((NodeInput) -> Void)?
     /// A connection of another user of this machine was refused.
     var onRefused: (() -> Void)?
@@ -174,7 +176,8 @@ final class QueueServer {
         outcomeTimer.start(after: .seconds(1)) { [weak self] in
             guard let self else { return }
             let now = self.now
-            for connection in self.connections.values { connection.checkOutcome(now: now) }
+            let isCutOff: Bool = self.isCutOff?() == true
+            for connection in self.connections.values { connection.checkOutcome(isCutOff: isCutOff, now: now) }
             if !self.asked.isEmpty { self.watchOutcomes() }
         }
     }
@@ -404,8 +407,8 @@ final class QueueConnection {
             let asked = server.submit(next(.queue(command), wait: wait), for: self)
             underWay = (id, asked, nil)
             if flows != nil { flowCommand = command }
-            // A reserve may wait as long as its client wants.
-            if wait == nil { watchOutcome() }
+            // A reserve may wait as long as its client wants, unless this node is cut off.
+            if wait == nil { watchOutcome() } else { server.watchOutcomes() }
         case .query(let id, let query):
             underWay = (id, server.read(query, for: self), query)
             watchOutcome()
@@ -468,8 +471,10 @@ final class QueueConnection {
         server.watchOutcomes()
     }
 
-    fileprivate func checkOutcome(now: MonotonicTime) {
-        guard let due = outcomeDue, now >= due, let current = underWay else { return }
+    /// On a node that is cut off, a waiting client is sent to another node. A pod has no other.
+    fileprivate func checkOutcome(isCutOff: Bool, now: MonotonicTime) {
+        let mayGoElsewhere: Bool = if case .pod = authority { false } else { isCutOff && session.isWaitingIdly }
+        guard mayGoElsewhere || now >= outcomeDue ?? .distantFuture, let current = underWay else { return }
         outcomeDue = nil
         turn { $0.complete(current.id, with: .unavailable) }
     }

@@ -244,6 +244,9 @@ public struct BeanstalkSession: Sendable {
     /// Whether ``holder`` may have jobs reserved, so that the driver must release them when the connection is gone.
     public var mayHoldJobs: Bool { !held.isEmpty || isReserveUnknown || isReserving }
 
+    /// Whether the client only waits for a job, so that it loses nothing with its connection.
+    public var isWaitingIdly: Bool { isWaiting && held.isEmpty }
+
     var isReserving: Bool {
         switch pending?.work {
         case .reserve, .reserveJob: true
