@@ -51,6 +51,26 @@ tests:
           - {labels: '{alertname="CoterieNodeDown",instance="b"}', value: 1}
           - {labels: '{alertname="CoterieNoSpareVoter"}', value: 1}
 
+  - name: a voter is alive but unhealthy, after a learner was cut off
+    interval: 15s
+    input_series:
+      - {series: 'coterie_voters{job="coterie",instance="a"}', values: "3x100"}
+      - {series: 'coterie_voters_alive{job="coterie",instance="a"}', values: "3x100"}
+      - {series: 'coterie_voters_needed{job="coterie",instance="a"}', values: "2x100"}
+      - {series: 'coterie_raft_has_leader{job="coterie",instance="a"}', values: "1x100"}
+      - {series: 'coterie_raft_has_leader{job="coterie",instance="d"}', values: "0x100"}
+      - {series: 'coterie_tolerated_failures{job="coterie",instance="a"}', values: "1x40 0x60"}
+      - {series: 'coterie_tolerated_failures{job="coterie",instance="d"}', values: "0x100"}
+      - {series: 'coterie_problems{job="coterie",instance="a",severity="problem"}', values: "0x40 1x60"}
+      - {series: 'coterie_problems{job="coterie",instance="a",severity="notice"}', values: "1x100"}
+    promql_expr_test:
+      - {expr: 'ALERTS', eval_time: 9m, exp_samples: []}
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{alertname="CoterieNoSpareVoter"}', value: 1}
+          - {labels: '{alertname="CoterieProblems"}', value: 1}
+
   - name: a single node has no spare voter and needs none
     interval: 15s
     input_series:

@@ -20,12 +20,24 @@ groups:
           description: "Nothing can be put, reserved or started. See docs/operations/recovery.md#no-quorum"
 
       - alert: CoterieNoSpareVoter
-        expr: max by (job) (coterie_voters_alive) <= max by (job) (coterie_voters_needed) and max by (job) (coterie_voters) > 1
+        # A node without a leader may be cut off, and then counts too few voters. The second line serves nodes of 0.6.0 too.
+        expr: >-
+          (min by (job) (coterie_tolerated_failures and coterie_raft_has_leader == 1) == 0
+          or max by (job) (coterie_voters_alive) <= max by (job) (coterie_voters_needed))
+          and max by (job) (coterie_voters) > 1
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "the next loss of a voter stops the cluster"
-          description: "{{ $value }} voters are alive. Start the others again, or replace them: docs/operations/recovery.md#replace-a-node"
+          description: "coterie members shows the voters that are down or unhealthy. Repair them, or replace them: docs/operations/recovery.md#replace-a-node"
+
+      - alert: CoterieProblems
+        expr: max by (job) (coterie_problems{severity="problem"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the cluster lists {{ $value }} problems"
+          description: "coterie status names each with its remedy. See docs/operations/monitoring.md"
 
       - alert: CoterieFenced
         expr: coterie_raft_role{role="fenced"} == 1

@@ -42,6 +42,10 @@ public struct Member: Hashable, Sendable, Identifiable {
     public var version: String
     /// Whether no new pods are placed on the node.
     public var isCordoned: Bool
+    /// `healthy`, `recovering`, `unhealthy`, `suspect`, `down` or `left`. Nil if a node of 0.6.0 or earlier has answered.
+    public var condition: String?
+    /// Why the node is unhealthy or recovering.
+    public var reason: String?
 
     init(_ document: JSONValue) throws(CoterieError) {
         id = try document.text("id")
@@ -57,6 +61,8 @@ public struct Member: Hashable, Sendable, Identifiable {
         )
         version = try document.text("version")
         isCordoned = document["cordoned"] == .bool(true)
+        condition = document["condition"]?.stringValue
+        reason = document["reason"]?.stringValue
     }
 }
 

@@ -122,7 +122,7 @@ package struct MembersCommand: ParsableCommand {
     }
 
     package static func text(_ document: JSONValue) -> String {
-        var table = Table("NAME", "STATE", "ROLE", "ADDRESS", "RTT", "TAGS", "ID")
+        var table = Table("NAME", "STATE", "ROLE", "ADDRESS", "RTT", "TAGS", "ID", "CONDITION")
         for member in document.list("members") {
             let rtt = member["rttMilliseconds"]?.doubleValue.map { "\($0)ms" } ?? "-"
             let isCordoned = member["cordoned"] == .bool(true)
@@ -132,7 +132,7 @@ package struct MembersCommand: ParsableCommand {
             let tags = member["tags"]?.objectValue?.isEmpty ?? true ? "-" : member.cell("tags")
             table.add(
                 member.cell("name"), state, shownRole(of: member), member.cell("address"), rtt, tags,
-                String(member.cell("id").prefix(12)))
+                String(member.cell("id").prefix(12)), Invocation.coloredState(member.cell("condition")))
         }
         return table.text()
     }
@@ -272,7 +272,10 @@ package struct EventsCommand: ParsableCommand {
             let unplanned: Int64 = subject.int("restarts") - updates
             let restarts =
                 (unplanned > 0 ? ", restarts: \(unplanned)" : "") + (updates > 0 ? ", updates: \(updates)" : "")
-            return "\(subject.cell("name"))  \(was)\(subject.cell("phase"))\(place)\(reason)\(restarts)"
+            let why: String =
+                subject["phase"] == "Failed" && !subject.string("message").isEmpty ? ": \(subject.cell("message"))" : ""
+            return "\(subject.cell("name"))  \(was)\(subject.cell("phase"))\(place)\(reason)\(restarts)\(why)"
+        case "pod.evict": return "\(subject.cell("name"))  ended on \(subject.cell("node")): \(subject.cell("message"))"
         case "gather.change": return String(GatherText.line(subject).dropLast())
         case "leader.change":
             return subject["leader"]?.isNull ?? true

@@ -85,8 +85,8 @@ extension Invocation {
     /// The state of a member or pod, in a colour that shows whether it is good or bad.
     package static func coloredState(_ state: String) -> String {
         switch state {
-        case "alive", "Running", "Succeeded": colored(state, .green)
-        case "dead", "Failed", "CrashLoopBackOff", "Error", "NodeLost": colored(state, .red)
+        case "alive", "healthy", "Running", "Succeeded": colored(state, .green)
+        case "dead", "down", "unhealthy", "Failed", "CrashLoopBackOff", "Error", "NodeLost": colored(state, .red)
         case "left": colored(state, .dim)
         default: colored(state, .yellow)
         }

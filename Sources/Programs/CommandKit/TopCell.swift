@@ -24,7 +24,8 @@ package struct TopCell {
     package static func state(_ text: String) -> TopCell {
         switch text {
         case "alive", "Running", "Succeeded", "running", "succeeded": TopCell(text: text, style: .good)
-        case "dead", "Failed", "failed", "CrashLoopBackOff", "Error", "NodeLost": TopCell(text: text, style: .bad)
+        case "dead", "unhealthy", "Failed", "failed", "CrashLoopBackOff", "Error", "NodeLost":
+            TopCell(text: text, style: .bad)
         case "left", "cancelled": TopCell(text: text, style: .faint)
         default: TopCell(text: text, style: .doubtful)
         }

@@ -93,7 +93,7 @@ extension Agent {
         let peers: [ReplicaPeer] = others.map { member in
             // A node that gossip only suspects still counts as alive. Otherwise the store would acknowledge new log
             // lines with only one copy, and queries would miss the lines that this node holds.
-            let isAlive: Bool = member.state.isPresent && !core.isUnreached(member.id)
+            let isAlive: Bool = member.state.isPresent && core.condition(of: member.id) != .givenUp
             var peer = ReplicaPeer(id: member.id, name: member.name, address: member.address, isAlive: isAlive)
             peer.keepsCopies = !core.givesUpCopies(member.id)
             return peer

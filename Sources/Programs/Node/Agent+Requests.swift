@@ -254,7 +254,8 @@ extension Agent {
         var nodes: [SocketAddress] = []
         if case .node(let address) = root { nodes = [address] }
         if root == nil {
-            nodes = core.membership.members.filter { $0.id != directory.id && $0.state == .alive }.map(\.address)
+            nodes = core.membership.members.filter { $0.id != directory.id && core.condition(of: $0.id).isReachable }
+                .map(\.address)
         }
         guard !isLocal, core.rootPod(ofGather: parameters.gather) != nil else {
             return clients.respond(id, .failure(parameters.unknown))

@@ -314,7 +314,10 @@ public final class Agent {
         pods.images.names = { [weak self] in self?.core.images }
         pods.images.nodes = { [weak self] in
             guard let self else { return [] }
-            return core.membership.members.filter { $0.state.isPresent && $0.id != self.directory.id }.map(\.address)
+            // A random order spreads the load. The nodes that may not answer come last.
+            var others = core.membership.members.filter { $0.state.isPresent && $0.id != self.directory.id }.shuffled()
+            _ = others.partition { !self.core.condition(of: $0.id).isReachable }
+            return others.map(\.address)
         }
         pods.secret = { [weak self] in self?.core.secret(named: $0) }
         pods.podNetwork = { [weak self] in self?.core.podNetwork }

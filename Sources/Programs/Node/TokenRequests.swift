@@ -83,7 +83,7 @@ extension Agent {
 
     /// The addresses of the live members, this node's first.
     private var contacts: [SocketAddress] {
-        let others = core.membership.members.filter { $0.state == .alive && $0.id != directory.id }
+        let others = core.membership.members.filter { core.condition(of: $0.id).isReachable && $0.id != directory.id }
         return [ready.address] + others.map(\.address).sorted().prefix(AccessToken.addressLimit - 1)
     }
 

@@ -274,7 +274,9 @@ package struct DescribeCommand: ParsableCommand {
     private static func events(_ pod: String, _ client: ClusterClient) async throws -> String {
         let seen = Seen()
         try await client.watch(.events(after: 0, follows: false)) { item in
-            if item["subject"]?["name"]?.stringValue == pod, item["kind"] == "pod.change" { seen.items.append(item) }
+            if item["subject"]?["name"]?.stringValue == pod, item.string("kind").hasPrefix("pod.") {
+                seen.items.append(item)
+            }
         }
         guard !seen.items.isEmpty else { return "" }
         return "\nEVENTS\n" + seen.items.suffix(10).map(EventsCommand.text).joined()

@@ -274,7 +274,7 @@ struct ImageFetch: ParsableCommand {
             return address
         }
         try Invocation.runLoop { loop in
-            let sources = ImageSources(nodes.shuffled(), key, loop)
+            let sources = ImageSources(nodes, key, loop)
             defer { sources.close() }
             try await sources.get(digest, into: store)
             guard let manifest = try store.manifest(digest) else { return }

@@ -87,13 +87,16 @@ final class Console {
         queryAll([.status, .raft, .metrics]) { result in
             switch result {
             case .success(let documents):
-                // The other metrics are served even if the usage cannot be measured.
+                // The other metrics are served even if the usage or the problems cannot be read.
                 self.client.query(.usage(UsageQuery(node: documents[0]["node"]?["name"]?.stringValue))) { usage in
-                    let text = Metrics.text(
-                        status: documents[0], raft: documents[1], node: documents[2],
-                        usage: (try? usage.get())?["nodes"]?.arrayValue?.first ?? .null)
-                    exchange.answer(
-                        HTTPResponse(type: "text/plain; version=0.0.4; charset=utf-8", body: Array(text.utf8)))
+                    self.client.query(.problems) { problems in
+                        let text = Metrics.text(
+                            status: documents[0], raft: documents[1], node: documents[2],
+                            usage: (try? usage.get())?["nodes"]?.arrayValue?.first ?? .null,
+                            problems: (try? problems.get()) ?? .null)
+                        exchange.answer(
+                            HTTPResponse(type: "text/plain; version=0.0.4; charset=utf-8", body: Array(text.utf8)))
+                    }
                 }
             case .failure(let error): self.fail(exchange, error)
             }

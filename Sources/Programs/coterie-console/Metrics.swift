@@ -5,9 +5,12 @@ import Wire
 struct Metrics {
     private var out = ""
 
-    static func text(status: JSONValue, raft: JSONValue, node: JSONValue, usage: JSONValue) -> String {
+    static func text(status: JSONValue, raft: JSONValue, node: JSONValue, usage: JSONValue, problems: JSONValue)
+        -> String
+    {
         var metrics = Metrics()
         metrics.addCluster(status)
+        metrics.addHealth(status, node, problems)
         metrics.addLog(status, raft, node)
         metrics.addRequests(raft, node)
         metrics.addQueues(status, node)
@@ -95,6 +98,19 @@ struct Metrics {
         add(
             "coterie_raft_has_leader", .gauge, "1 if this node knows a leader.",
             [([:], status["leader"]?.isNull == false ? 1 : 0)])
+    }
+
+    private mutating func addHealth(_ status: JSONValue, _ node: JSONValue, _ problems: JSONValue) {
+        add("coterie_nodes", .gauge, "Nodes by condition, as this node sees them.", by: "condition", node["conditions"])
+        add(
+            "coterie_tolerated_failures", .gauge, "How many more voters may fail before the cluster stops.",
+            status["toleratedFailures"])
+        add(
+            "coterie_problems", .gauge, "Entries in the list of problems, by severity.",
+            [
+                (["severity": "problem"], problems["total"]?.doubleValue),
+                (["severity": "notice"], problems["notices"]?["total"]?.doubleValue),
+            ])
     }
 
     private mutating func addLog(_ status: JSONValue, _ raft: JSONValue, _ node: JSONValue) {

@@ -1,7 +1,7 @@
 // The panel at the side: one node or one job of scatter-gather. Other things have their panels beside their lists.
 import { bytes, count, h, link, list, plural, redraw, span } from './dom.js';
 import { command, drawCommands } from './commands.js';
-import { known } from './feed.js';
+import { known, shownState } from './feed.js';
 import { restarts } from './pods.js';
 import { jobActivity } from './shards.js';
 import { nodeCharts, podUsage, usageLine } from './usage.js';
@@ -25,8 +25,8 @@ export function nodeDetails(name) {
       h('ul', { class: 'plain' }, rows.map(([pod, state]) => h('li', null, link('pods', pod), h('span', { class: 'faint' }, state), h('div', { class: 'faint use' }))))]);
     podList.querySelectorAll('.use').forEach((line, i) => { line.textContent = usageLine(podUsage(pods[i])); });
     redraw(facts, member ?? 'gone', () => (member ? [
-      h('p', { class: { alive: 'good', suspect: 'watch', dead: 'bad' }[member.state] ?? 'faint' }, `${member.state}, ${member.role}${member.cordoned ? ', takes no new pods' : ''}`),
-      h('dl', null, [['address', member.address], ['round trip', member.rttMilliseconds == null ? '–' : `${member.rttMilliseconds.toFixed(2)} ms from ${known.status.node.name}`],
+      h('p', { class: { alive: 'good', suspect: 'watch', recovering: 'watch', unhealthy: 'bad', dead: 'bad' }[shownState(member)] ?? 'faint' }, `${shownState(member)}, ${member.role}${member.cordoned ? ', takes no new pods' : ''}`),
+      h('dl', null, [...(member.reason ? [['why', member.reason]] : []), ['address', member.address], ['round trip', member.rttMilliseconds == null ? '–' : `${member.rttMilliseconds.toFixed(2)} ms from ${known.status.node.name}`],
         ['version', member.version], ['incarnation', count(member.incarnation)], ...Object.entries(member.tags).map(([tag, value]) => [tag, value])].map(([term, text]) => [h('dt', null, term), h('dd', null, text)])),
     ] : h('p', null, 'There is no such node.')));
   };

@@ -38,6 +38,7 @@ function say(event) {
       return ['quiet', `The ${text}.`];
     }
     case 'pod.change': return podSentence(it);
+    case 'pod.evict': return ['bad', 'The pod ', link('pods', it.name), ` is ended on ${it.node}: ${it.message}.`];
     case 'gather.change': {
       const before = told.get(it.id);
       const state = awaited(it).length ? 'waiting' : it.state;

@@ -1,7 +1,7 @@
 // Pods by node, and one pod with its containers, probes, restarts and live log.
 import { count, h, link, plural, redraw, span } from './dom.js';
 import { command, drawCommands } from './commands.js';
-import { asOf, known } from './feed.js';
+import { asOf, known, shownState } from './feed.js';
 import { storedLogs } from './logs.js';
 import { podUsage, usageLine } from './usage.js';
 
@@ -44,7 +44,7 @@ export class PodView {
     this.when.textContent = asOf('pods');
     const pods = known.pods.items.filter(pod => pod.metadata.name.includes(this.filter));
     this.number.textContent = plural(pods.length, 'pod');
-    const nodes = new Map((known.members?.members ?? []).filter(member => member.state !== 'left').map(member => [member.name, { state: member.state, pods: [] }]));
+    const nodes = new Map((known.members?.members ?? []).filter(member => member.state !== 'left').map(member => [member.name, { state: shownState(member), pods: [] }]));
     for (const pod of pods) {
       const name = pod.spec.nodeName || 'no node yet';
       if (!nodes.has(name)) nodes.set(name, { state: 'none', pods: [] });
@@ -52,7 +52,7 @@ export class PodView {
     }
     const rows = [...nodes].map(([name, { state, pods }]) => [name, state, pods.map(pod => [pod.metadata.name, tone(pod), pod.status.phase, isCrashing(pod) ? 'CrashLoopBackOff' : pod.status.reason, restarts(pod), containersOf(pod).map(c => [c.name, c.ready])])]);
     redraw(this.body, rows, () => rows.map(([name, state, pods]) => h('div', { class: 'column' },
-      h('h2', { class: state === 'dead' ? 'bad' : '' }, name, h('span', { class: 'faint' }, state === 'alive' || state === 'none' ? ` ${count(pods.length)}` : ` ${state}`)),
+      h('h2', { class: ['dead', 'unhealthy'].includes(state) ? 'bad' : '' }, name, h('span', { class: 'faint' }, state === 'alive' || state === 'none' ? ` ${count(pods.length)}` : ` ${state}`)),
       pods.slice(0, 300).map(([pod, tone, phase, reason, restarts, containers]) => h('a', { class: `card ${tone}`, href: `#/pods/${encodeURIComponent(pod)}`, 'data-pod': pod },
         h('b', null, pod), h('span', null, containers.map(([, isReady]) => h('i', { class: isReady ? 'ready' : '' })), ` ${tone === 'good' ? '' : reason || phase}`, restarts ? ` ${plural(restarts, 'restart')}` : ''), h('span', { class: 'use' }))),
       pods.length > 300 && h('p', { class: 'faint' }, `and ${count(pods.length - 300)} more: filter them`), !pods.length && h('p', { class: 'faint' }, 'no pod'))));

@@ -1,6 +1,6 @@
 // The cluster as one picture: members on the ring of gossip, the log in its middle, and the work that flows between them.
 import { count, h, redraw, s, span } from './dom.js';
-import { events, known, silentSince } from './feed.js';
+import { events, known, silentSince, shownState } from './feed.js';
 import { flows } from './timeline.js';
 
 const SIZE = { width: 680, height: 452 };
@@ -92,9 +92,9 @@ export function drawRing(container, choose, chosen) {
   const streams = flows();
   const speed = perSecond ? Math.max(0.35, Math.min(3, 8 / perSecond)) : 0;
   const signature = [
-    all.map(m => [m.name, m.state, m.role, m.cordoned, m.rttMilliseconds?.toFixed(1), m.state === 'dead' ? Math.round((Date.now() - stateOf(m).at) / 1000) : 0,
+    all.map(m => [m.name, shownState(m), m.role, m.cordoned, m.rttMilliseconds?.toFixed(1), m.state === 'dead' ? Math.round((Date.now() - stateOf(m).at) / 1000) : 0,
       (pods.get(m.name) ?? []).map(pod => pod.status.phase + isReady(pod))]),
-    streams, status.quorum, status.term, status.node.name, status.leader?.name, Math.round(perSecond), speed.toFixed(1), status.commitIndex, chosen,
+    streams, status.quorum, status.toleratedFailures, status.term, status.node.name, status.leader?.name, Math.round(perSecond), speed.toFixed(1), status.commitIndex, chosen,
     !!silentSince,
   ];
   redraw(container, signature, () => picture(all, pods, streams, perSecond, speed, choose, chosen));
@@ -135,10 +135,11 @@ function picture(all, pods, streams, perSecond, speed, choose, chosen) {
   }
 
   const { alive, voters } = status.quorum;
+  const working = Math.min(alive, status.quorum.needed + status.toleratedFailures);
   svg.append(
     s('circle', { class: `log ${status.leader ? '' : 'bad'}`, cx: centre.x, cy: centre.y, r: 60 }),
     s('text', { class: 'strong', x: centre.x, y: centre.y - 17 }, status.leader ? `term ${status.term}` : 'no leader'),
-    s('text', { x: centre.x, y: centre.y + 3 }, `${alive} of ${voters} voters`),
+    s('text', { x: centre.x, y: centre.y + 3 }, `${working} of ${voters} voters`),
     s('text', { class: 'faint', x: centre.x, y: centre.y + 22 }, perSecond ? `${count(perSecond < 10 ? Math.ceil(perSecond) : perSecond)} entries/s` : 'log at rest'));
 
   for (const member of all) svg.append(node(member, places.get(member.name), size, n, pods.get(member.name) ?? [], choose, chosen));
@@ -150,14 +151,14 @@ function node(member, at, size, n, pods, choose, chosen) {
   const { at: changed, isNew } = stateOf(member);
   const isOwn = member.name === status.node.name;
   const isDown = ['dead', 'left'].includes(member.state);
-  const isLabelled = n <= 24 || isOwn || member.role === 'leader' || member.state !== 'alive' || chosen === member.name;
+  const isLabelled = n <= 24 || isOwn || member.role === 'leader' || shownState(member) !== 'alive' || chosen === member.name;
   const isFresh = isNew && Date.now() - changed < 4000;
   const group = s('g', {
-    class: `node ${member.state} ${member.role} ${chosen === member.name ? 'chosen' : ''} ${isFresh ? 'fresh' : ''}`, tabindex: 0, role: 'button',
-    'aria-label': `${member.name}: ${member.state}, ${member.role}`, transform: `translate(${at.x.toFixed(1)} ${at.y.toFixed(1)})`,
+    class: `node ${shownState(member)} ${member.role} ${chosen === member.name ? 'chosen' : ''} ${isFresh ? 'fresh' : ''}`, tabindex: 0, role: 'button',
+    'aria-label': `${member.name}: ${shownState(member)}, ${member.role}`, transform: `translate(${at.x.toFixed(1)} ${at.y.toFixed(1)})`,
     onclick: () => choose(member.name), onkeydown: event => event.key === 'Enter' && choose(member.name),
   });
-  group.append(s('title', null, `${member.name} ${member.address}: ${member.state}, ${member.role}`));
+  group.append(s('title', null, `${member.name} ${member.address}: ${shownState(member)}, ${member.role}`));
   if (isOwn) group.append(s('circle', { class: 'own', r: size + 6 }));
   group.append(s('circle', { class: 'disc', r: size }));
   if (isDown) {
@@ -176,8 +177,8 @@ function node(member, at, size, n, pods, choose, chosen) {
   const lines = [s('text', { class: 'name', x, y, 'text-anchor': anchor }, member.name)];
   const what = isDown ? `${member.state} for ${span(Date.now() - changed)}`
     : member.state === 'suspect' ? 'does not answer'
-      : [member.role === 'none' ? 'member' : member.role === 'leader' ? 'leads' : member.role, member.cordoned && 'cordoned',
-        isOwn ? 'you ask this node' : member.rttMilliseconds != null && `${member.rttMilliseconds.toFixed(1)} ms`].filter(Boolean).join(' · ');
+      : [member.role === 'none' ? 'member' : member.role === 'leader' ? 'leads' : member.role, member.reason && member.condition, member.cordoned && 'cordoned',
+        !member.reason && (isOwn ? 'you ask this node' : member.rttMilliseconds != null && `${member.rttMilliseconds.toFixed(1)} ms`)].filter(Boolean).join(' · ');
   if (n <= 24) lines.push(s('text', { class: 'what', x, y: (y += 16), 'text-anchor': anchor }, what));
   group.append(...lines);
   // One dot for each pod.

@@ -232,6 +232,7 @@ struct TopScreen {
             first.add("no leader", .bad)
         }
         first.add("  \(quorum.int("alive")) of \(quorum.int("voters")) voters alive", missing > 0 ? .doubtful : .plain)
+        if case let count = status.list("unhealthy").count, count > 0 { first.add(", \(count) unhealthy", .bad) }
         let node = status["node"]?.string("name") ?? ""
         let load = Int((statistics.load.perSecond * 100).rounded())
         first.add("  asked \(node): \(load)% of a core, \(shortNumber(statistics.memory))B", .faint)

@@ -94,7 +94,10 @@ struct TopStatistics {
             trips.add(trip ?? 0)
             seen[id] = trips
             let role = member.string("role")
-            let state = member.string("state") + (member["cordoned"] == .bool(true) ? ",cordoned" : "")
+            let isImpaired: Bool = ["unhealthy", "recovering"].contains(member.string("condition"))
+            let state =
+                member.string(isImpaired ? "condition" : "state")
+                + (member["cordoned"] == .bool(true) ? ",cordoned" : "")
             table.rows.append(
                 .init(
                     name: name,
