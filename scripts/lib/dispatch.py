@@ -41,6 +41,7 @@ COMMANDS = {
         "chaos": ("checks.chaos", "random faults under a queue"),
         "chaos-scatter": ("checks.chaos_scatter", "random faults under scatter jobs"),
         "grace": ("checks.chaos_grace", "a host that is cut off or paused keeps its running work"),
+        "passing-faults": ("checks.passing", "a fault that passes ends no shard, Job pod or singleton"),
         "lasting-faults": ("checks.lasting", "a link, disk or clock that stays bad costs at most one node"),
         "streams": ("checks.streams", "long logs, lists and results reach slow readers whole, and do not hold up Raft"),
         "locks": ("checks.locks", "a lock never has two holders"),

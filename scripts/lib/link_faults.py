@@ -9,7 +9,14 @@ from cluster import BRIDGE_IP, Cluster
 #: Matches of iptables.
 TCP = ("-p", "tcp")
 LARGE = ("-m", "length", "--length", "1281:")
-ONE_IN_TWENTY = ("-m", "statistic", "--mode", "random", "--probability", "0.05")
+NEW_CONNECTIONS = (*TCP, "--syn")
+
+
+def share_of_packets(share: float) -> tuple[str, ...]:
+    return ("-m", "statistic", "--mode", "random", "--probability", str(share))
+
+
+ONE_IN_TWENTY = share_of_packets(0.05)
 
 
 def both_ways(name: str, others: Iterable[str]) -> list[tuple[str, str]]:

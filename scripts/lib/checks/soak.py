@@ -20,7 +20,8 @@ def themes() -> list[str]:
 AREAS = {
     "cores": {
         "simulation": Step(f"{SIMULATE} --from {{seed}} --seeds 1000", 60, needs=("simulator",)),
-        **{f"{theme}-simulation": Step(f"{SIMULATE} --theme {theme} --from {{seed}} --seeds {1000 if theme == 'lasting' else 200}", 90, needs=("simulator",))
+        **{f"{theme}-simulation": Step(f"{SIMULATE} --theme {theme} --from {{seed}} --seeds {1000 if theme in ('lasting', 'passing') else 200}", 90,
+                                       needs=("simulator",))
            for theme in themes()},
         "small-scopes": Step("env SMALL_SCOPES=deep scripts/test --only Consensus --filter SmallScopeTests", 120, runs_alone=True),
         "mutants": Step("scripts/check mutants", 600, needs=()),
@@ -29,6 +30,7 @@ AREAS = {
         "chaos": Step("scripts/check chaos", 30, runs_alone=True),
         "grace": Step("scripts/check grace", 20),
         "lasting-faults": Step("scripts/check lasting-faults", 60, needs=("programs", "previous"), runs_alone=True),
+        "passing-faults": Step("scripts/check passing-faults", 60, runs_alone=True),
         "locks": Step("scripts/check locks --seed {seed}", 30),
         "streams": Step("scripts/check streams --previous", 20, needs=("programs", "previous"), runs_alone=True),
         "problems": Step("scripts/check problems", 45),
