@@ -35,9 +35,8 @@ extension Integration {
                 let app = try #require(usage["containers"]?.arrayValue?.last)
                 #expect(app["cpuLimit"] == 0.02 && app["memoryLimitBytes"] == JSONValue(64 << 20))
                 #expect((1..<64 << 20).contains(app["memoryBytes"]?.intValue ?? 0))
-                #expect(
-                    try await cluster.ok(["describe", "pod", "held"]).stdout.contains(/app +\S+\/0.02 +\S+\/64Mi +\d+%/)
-                )
+                let described = try await cluster.ok(["describe", "pod", "held"]).stdout
+                #expect(described.contains(/app +\S+\/0.02 +\S+\/64Mi +\d+%/), "\(described)")
                 #expect(try await cluster.ok(["top"]).stdout.contains(/POD +CPU +MEMORY +THROTTLED\nheld +\d/))
                 #expect(try await cluster.ok(["describe", "node", "n1"]).stdout.contains(/GPUS +DISK FREE\nn1 +\d/))
                 let metrics = try await reader.at(cluster.nodes[1]).ok("GET /metrics").text
