@@ -17,10 +17,11 @@ import Testing
             trio = try Trio(level: level)
             leader = try #require(trio.leader)
             node = (leader + 1) % 3
+            trio.cordon(allBut: node, true)
             for (number, (kind, name)) in [("Job", "job"), ("Deployment", "web"), ("WorkQueue", "worker")].enumerated()
             {
                 var template = PodSpec(
-                    name: "", containers: [ContainerSpec(name: "app", image: "localhost/host")], nodeName: "n\(node)")
+                    name: "", containers: [ContainerSpec(name: "app", image: "localhost/host")])
                 template.annotations[PodSpec.allowAnnotation] = "queue:t"
                 var seed = WorkloadDefinition(id: WorkloadID(kind: kind, name: name), replicas: 1, template: template)
                 if kind == "Job" { seed.rules = .job(JobRules()) }
@@ -28,6 +29,7 @@ import Testing
             }
             _ = trio.ask(.put([NewJob(tube: "t", ttrMilliseconds: .init(timeToRun), body: [1])]), 4, at: leader)
             trio.run(.milliseconds(600))
+            trio.cordon(allBut: node, false)
             let pods = trio.cores[leader].state.scheduling.pods
             let status = PodStatus(
                 phase: .running, containers: [ContainerStatus(name: "app", state: .running, ready: true)])

@@ -207,6 +207,13 @@ struct Trio {
         }
     }
 
+    /// Sends new pods to one node. Unlike a selector, that lets them move later.
+    mutating func cordon(allBut node: Int, _ isCordoned: Bool) {
+        for other in 0..<3 where other != node {
+            cores[leader ?? 0].submit(.scheduling(.cordon(Trio.id(other), isCordoned)))
+        }
+    }
+
     mutating func transfer(to node: Int) throws {
         let request = RequestID(connection: 9, channel: UInt32(node))
         cores[try #require(leader)].handle(

@@ -29,7 +29,7 @@ extension Trio {
             trio = try Trio()
             leader = try #require(trio.leader)
             node = (leader + 1) % 3
-            cordonOthers(true)
+            trio.cordon(allBut: node, true)
             for (kind, name) in [("LeaderElection", "single"), ("Deployment", "tied"), ("Deployment", "web")] {
                 let template = PodSpec(
                     name: "", containers: [ContainerSpec(name: "app", image: "x")],
@@ -43,15 +43,9 @@ extension Trio {
                 phase: .running, containers: [ContainerStatus(name: "app", state: .running, ready: true)])
             let reports = pods.map { $0.report(by: Trio.id(node), status: status, gone: false) }
             trio.cores[node].handle(.podReports(reports), now: trio.now)
-            cordonOthers(false)
+            trio.cordon(allBut: node, false)
             trio.run(.milliseconds(100))
             try #require(pods.count == 3)
-        }
-
-        private mutating func cordonOthers(_ isCordoned: Bool) {
-            for other in 0..<3 where other != node {
-                trio.cores[leader].submit(.scheduling(.cordon(Trio.id(other), isCordoned)))
-            }
         }
 
         var pods: [PodRecord] { trio.cores[leader].state.scheduling.pods(on: Trio.id(node)) }

@@ -35,6 +35,13 @@ import Testing
 
         func fallSilent() { bench.change { $0.beat(silence: { _ in .seconds(7) }, now: $1) } }
 
+        /// The leaf falls silent, and returns without a shard.
+        func startOver() {
+            fallSilent()
+            leaf = bench.root.connected()
+            bench.say(.leafHello(name: "gather-j-leaf-0", node: "n"), .ask, from: leaf)
+        }
+
         /// Returns whether the root has adopted the shard.
         func reconnect() -> Bool {
             leaf = bench.root.connected()
@@ -79,16 +86,26 @@ import Testing
         #expect(adoptions == (gain == 0 ? 10 : 20) && scene.status.runningShards.count == gain)
     }
 
-    @Test(arguments: [7, 100]) func `an input that never arrives costs its shard nothing`(pause: Int) throws {
+    @Test(arguments: [7, 100]) func `only a leaf that keeps losing its root is left out, and no shard pays`(pause: Int)
+        throws
+    {
         let scene = try Scene()
         for _ in 0..<12 {
             scene.wait(pause)
-            scene.fallSilent()
-            scene.leaf = scene.bench.root.connected()
-            scene.bench.say(.leafHello(name: "gather-j-leaf-0", node: "n"), .ask, from: scene.leaf)
+            scene.bench.say(.started(try #require(scene.bench.orders.last).attempt), .alive, from: scene.leaf)
+            scene.startOver()
         }
-        #expect(scene.bench.commits.isEmpty && scene.bench.orders.count == (pause == 7 ? 3 : 2))
-        #expect(scene.status.unfitNodes.map(\.node) == ["n"])
+        #expect(scene.bench.commits.isEmpty && scene.bench.orders.count == (pause == 7 ? 3 : 13))
+        #expect(scene.status.unfitNodes.map(\.node) == (pause == 7 ? ["n"] : []))
+    }
+
+    @Test func `heartbeats do not excuse an input that never arrives`() throws {
+        let scene = try Scene()
+        scene.startOver()
+        scene.wait(60)
+        scene.bench.say(.alive, from: scene.leaf)
+        scene.startOver()
+        #expect(scene.bench.orders.count == 2 && scene.bench.effects.contains(.close(scene.leaf)))
     }
 
     @Test(arguments: [false, true]) func `the grace period needs a quorum and another node`(isAlone: Bool) throws {

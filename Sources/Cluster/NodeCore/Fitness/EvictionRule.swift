@@ -86,7 +86,8 @@ struct EvictionRule {
         guard let job = pod.gather, let root = view.scheduling.pod(named: ScatterPods.rootName(job))?.node else {
             return false
         }
-        return view.verdict.hasBadLink(between: node, and: root)
+        // A leaf opens the connection, so a closed port on its own node does not hinder it.
+        return view.verdict.badLinks.contains { $0.from == node && $0.to == root }
     }
 
     /// The pods that are not needed any more, or that another node can take.
