@@ -30,12 +30,13 @@ def send_single_packets(cluster: Cluster) -> None:
 
 
 @contextlib.contextmanager
-def dropping(cluster: Cluster, pairs: Iterable[tuple[str, str]], match: Sequence[str] = ()) -> Iterator[None]:
-    """Meanwhile, the matching packets from the first host of each pair to the second are lost."""
+def dropping(cluster: Cluster, pairs: Iterable[tuple[str, str]], match: Sequence[str] = (), *, resets: bool = False) -> Iterator[None]:
+    """Meanwhile, the matching packets from the first host of each pair to the second are lost, or answered with a reset."""
     def change(action: str, source: str, target: str) -> None:
         address = BRIDGE_IP if source == "switch" else cluster[source].ip
-        # `Cluster.cut` rewrites the filter table.
-        hosts.run(cluster.inside(target, "iptables", "--wait", "-t", "mangle", action, "INPUT", "-s", address, *match, "-j", "DROP"))
+        # `Cluster.cut` rewrites the filter table, but only that table can reject.
+        fate = ("-j", "REJECT", "--reject-with", "tcp-reset") if resets else ("-t", "mangle", "-j", "DROP")
+        hosts.run(cluster.inside(target, "iptables", "--wait", action, "INPUT", "-s", address, *match, *fate))
 
     with contextlib.ExitStack() as rules:
         for pair in pairs:

@@ -67,7 +67,7 @@ extension Reconciler {
     }
 
     private func evict(_ pods: [PodRecord], fromDown id: NodeID, leased: [PodRecord], _ view: View) -> [StateCommand] {
-        let rule = EvictionRule(for: id, view)
+        let rule = EvictionRule(for: id, isRefusing: hasEnded(id, view) || refusedAt[id] != nil, view)
         let haveEnded: Bool = havePodsEnded(on: id, view)
         var spared: [PodRecord] = leased
         if !haveEnded, view.levelToJoin >= FeatureLevel.silentNodes {

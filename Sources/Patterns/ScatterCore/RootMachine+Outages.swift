@@ -7,7 +7,10 @@ extension RootMachine {
     private var resultDelay: TimeSpan { settings.leafSilence / 6 }
 
     mutating func beginOutage(of link: RootLink, isSilent: Bool, now: MonotonicTime) {
-        guard link.phase == .welcomed, isSilent || silent[link.id] != nil else { return }
+        // A leaf whose connection was reset may return too, and must then be known as evicted or not.
+        let mayReturn: Bool =
+            settings.isPlacedByLeader && attempts.values.contains { $0.leaf == link.id && $0.stage == .running }
+        guard link.phase == .welcomed, isSilent || mayReturn || silent[link.id] != nil else { return }
         outages.lostConnection(pod: link.pod, node: link.node, resultBytes: resultBytes(from: link.id), now: now)
         // A root without its lease may be the one that is cut off.
         guard isSilent, settings.isPlacedByLeader, link.node != settings.node, phase != .unconfirmed else { return }

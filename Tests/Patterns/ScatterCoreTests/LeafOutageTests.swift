@@ -122,11 +122,13 @@ import Testing
     }
 
     /// The older attempt is ahead, unless its node is about to stop it.
-    @Test(arguments: [false, true]) func `a late leaf displaces its successor only if its pod stays`(isEvicted: Bool)
+    @Test(arguments: [false, true], [false, true]) func `a late leaf displaces its successor only if its pod stays`(
+        isEvicted: Bool, isReset: Bool
+    )
         throws
     {
         let scene = try Scene()
-        scene.fallSilent()
+        if isReset { scene.bench.change { $0.disconnected(scene.leaf, now: $1) } } else { scene.fallSilent() }
         if isEvicted { scene.podNodes = [:] }
         scene.wait(61)
         let other = scene.bench.root.connected()

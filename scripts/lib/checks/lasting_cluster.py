@@ -31,9 +31,10 @@ def listed(status: Any, *kinds: str) -> list[Any]:
 class LastingCluster(Cluster):
     """`with_disk` gives the victim a `loop_disk`. With `small_packets`, no link ever carries a large packet, nor does the client's."""
 
-    def __init__(self, programs: Path, *flags: str, count: int = 3, http: bool = False, with_disk: bool = False, small_packets: bool = False) -> None:
+    def __init__(self, programs: Path, *flags: str, count: int = 3, http: bool = False, keep_pods: bool = False,
+                 with_disk: bool = False, small_packets: bool = False) -> None:
         # A busy disk would cause elections of its own. With one core each, every node gets a leaf of a job.
-        super().__init__(programs, count, "--cores", "1", *flags, hosts=True, http=http, tmpfs="2g")
+        super().__init__(programs, count, "--cores", "1", *flags, hosts=True, http=http, keep_pods=keep_pods, tmpfs="2g")
         self.with_disk, self.small_packets = with_disk, small_packets
         self.evidence = Path(path) if (path := os.environ.get(EVIDENCE_VARIABLE)) else None
         self.cleanup.callback(self.keep_logs)

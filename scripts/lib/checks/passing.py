@@ -20,7 +20,7 @@ from checks.passing_alert import alerts_fire
 from checks.passing_work import LongWork
 from cluster import Failure, until
 from host_faults import hung_disk
-from link_faults import NEW_CONNECTIONS, both_ways, dropping, share_of_packets
+from link_faults import NEW_CONNECTIONS, TCP, both_ways, dropping, share_of_packets
 
 #: The time for a node that has returned to end what the cluster has given up.
 AFTERMATH = 15
@@ -60,6 +60,13 @@ def frozen_disk(cluster: LastingCluster) -> AbstractContextManager[None]:
 
 
 @contextlib.contextmanager
+def killed_agent(cluster: LastingCluster) -> Iterator[None]:
+    cluster.kill([VICTIM])
+    yield
+    cluster.start([VICTIM])
+
+
+@contextlib.contextmanager
 def loss(cluster: LastingCluster) -> Iterator[None]:
     with dropping(cluster, both_ways(VICTIM, cluster.others(VICTIM)), share_of_packets(0.3)):
         yield
@@ -74,6 +81,8 @@ FAULTS = {
     "flapping-everywhere": Fault(switch, 8, times=10, pause=8),
     "loss": Fault(loss, 120, costs_leases=True),
     "blocked-port": Fault(blocked_port, 25),
+    "resetting-firewall": Fault(lambda cluster: dropping(cluster, both_ways(VICTIM, cluster.others(VICTIM)), TCP, resets=True), 45, costs_leases=True),
+    "killed-agent": Fault(killed_agent, 45, costs_leases=True),
     "cut-link": Fault(lambda cluster: dropping(cluster, both_ways(VICTIM, [PEER])), 25),
     "frozen-disk": Fault(frozen_disk, 25),
 }
@@ -89,7 +98,7 @@ def write_for(seconds: float, cluster: LastingCluster) -> None:
 
 
 def survives(programs: Path, *flags: str, fault: Fault, count: int = 3) -> str:
-    with LastingCluster(programs, *flags, count=count, with_disk=fault.strike is frozen_disk) as cluster:
+    with LastingCluster(programs, *flags, count=count, keep_pods=True, with_disk=fault.strike is frozen_disk) as cluster:
         work = LongWork(cluster)
         cluster.lead(THIRD)
         for turn in range(fault.times):

@@ -21,10 +21,13 @@ struct EvictionRule {
     /// Nil if the node is down.
     private let cause: NodeVerdict.Cause?
     private let isCutOff: Bool
+    private let isRefusing: Bool
     private let clock: GraceClock
     private let workers: WorkerIndex
 
-    init(for node: NodeID, _ view: Reconciler.View) {
+    /// - Parameter isRefusing: whether the node is down, and its host refuses connections.
+    init(for node: NodeID, isRefusing: Bool = false, _ view: Reconciler.View) {
+        self.isRefusing = isRefusing
         self.node = node
         self.view = view
         cause = view.verdict.unfit[node]
@@ -76,7 +79,11 @@ struct EvictionRule {
     private func hasWorkInProgress(_ pod: PodRecord) -> Bool {
         guard pod.canBeSpared || pod.isInitialising else { return false }
         switch pod.owner {
-        case .gather(let id): return view.scatter[id]?.status.runningShards.contains { $0.pod == pod.name } ?? false
+        case .gather(let id):
+            guard let job = view.scatter[id] else { return false }
+            // To a root, a stopped agent or a firewall's reset looks like the end of the leaf, so it lists the shard no more.
+            let mayRunUnseen: Bool = isRefusing || cause == .link && (isCutOff || isCutOffFromRoot(pod))
+            return mayRunUnseen && !pod.spec.sharesDirectory || job.status.runningShards.contains { $0.pod == pod.name }
         case .pattern(let kind, _): return kind == "Job" || workers.isBusy(pod)
         case nil: return pod.spec.restartPolicy == .never
         }
