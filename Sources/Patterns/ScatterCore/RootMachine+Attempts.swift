@@ -62,6 +62,8 @@ extension RootMachine {
         else {
             return send(.cancel(old, grace: .zero), to: leaf)
         }
+        // A leaf that has made no progress for the grace period may lose each connection to its own result.
+        if outages.contains(links[at].pod), !outages.isOverdue(links[at].pod) { plan.survived(shard: shard) }
         begin(grant)
         send(.adopted(old, as: grant.attempt), to: leaf)
         effects.append(.describeInput(grant.attempt, shard: shard))

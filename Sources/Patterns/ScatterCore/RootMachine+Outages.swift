@@ -6,6 +6,9 @@ extension RootMachine {
     /// A leaf sends a finished result as soon as it is adopted, ahead of later heartbeats. This is ample time for that.
     private var resultDelay: TimeSpan { settings.leafSilence / 6 }
 
+    /// Whether the leaf was given up, so that the root closes its connections.
+    package func refuses(_ pod: String, on node: String) -> Bool { unsteady.refuses(pod, on: node) }
+
     mutating func beginOutage(of link: RootLink, isSilent: Bool, now: MonotonicTime) {
         // A leaf whose connection was reset may return too, and must then be known as evicted or not.
         let mayReturn: Bool =

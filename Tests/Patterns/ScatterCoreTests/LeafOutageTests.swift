@@ -139,4 +139,18 @@ import Testing
         #expect(
             scene.bench.sent.contains { if case .cancel(second.attempt, _) = $0 { true } else { false } } != isEvicted)
     }
+
+    @Test(arguments: [true, false]) func `resets cost a shard only if its leaf makes no progress`(progresses: Bool)
+        throws
+    {
+        let scene = try Scene()
+        let survivals = (0..<40).prefix { _ in
+            scene.bench.change { [leaf = scene.leaf] in $0.disconnected(leaf, now: $1) }
+            guard scene.reconnect() else { return false }
+            scene.wait(8)
+            if progresses { scene.bench.say(.alive, from: scene.leaf) }
+            return true
+        }
+        #expect((survivals.count == 40) == progresses)
+    }
 }

@@ -6,7 +6,7 @@ struct Relapses: Sendable {
     /// The wait after the first relapse and the longest wait, in quarters of the grace period or of `longestUnit`.
     private static let quarters: ClosedRange<Int> = 1...12
     private static let longestUnit: TimeSpan = .seconds(60)
-    /// A node that has worked for this long begins anew.
+    /// A node's relapses are forgotten once it has worked for this long.
     private static let memory: TimeSpan = .seconds(600)
 
     /// A running node that the log has as given up.

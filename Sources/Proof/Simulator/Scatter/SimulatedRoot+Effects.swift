@@ -87,7 +87,8 @@ extension World {
             try world.pass(to: root) { $0.received(message, from: id, isCurrent: isCurrent, now: $1) }
             switch message {
             // The root closes on purpose: for a leaf that hears nothing, and for one that it has given up.
-            case .redialling, .leafHello: break
+            case .redialling: break
+            case .leafHello(let pod, let node) where root.machine?.refuses(pod, on: node) == true: break
             case _ where root.link(id) == nil: throw Violation("a leaf sends \(message), which its root does not know")
             default: break
             }
