@@ -2,7 +2,7 @@
 import Model
 
 /// What is still free on each node. Nodes are addressed by their position in the list.
-public struct FreeRoom {
+public struct FreeRoom: Sendable {
     private var room: NodeRoom
 
     public init(_ nodes: [NodeView]) { room = NodeRoom(nodes) }

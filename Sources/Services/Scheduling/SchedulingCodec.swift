@@ -520,7 +520,7 @@ extension SchedulingMachine {
             let bytes = record.spec.encoded.count
             specBytes += bytes
             podTable[record.name] = Stored(record: record, bytes: bytes)
-            if let node = record.node { byNode[node, default: []].insert(record.name) }
+            reindex(from: nil, to: record)
         }
         let gatherLimit = SchedulingLimits.runningGathers + SchedulingLimits.endedGathers
         for _ in 0..<(try reader.count(max: gatherLimit, itemBytes: 40)) {

@@ -6,12 +6,12 @@ extension SchedulingMachine {
     /// to the number of pods, so only tests call it.
     package func checkInvariants() {
         let records = pods
-        var names: [NodeID: Set<String>] = [:]
+        var index = PodIndex()
         for record in records {
-            if let node = record.node { names[node, default: []].insert(record.name) }
+            index.set(record, isPresent: true)
             precondition(record.node != nil || !record.shouldStop && !record.leaving, "only a node's pod is stopped")
         }
-        precondition(byNode == names, "the index by node lists the pods")
+        precondition(podIndex == index, "the indexes list the pods")
         precondition(podTable.allSatisfy { $0.key == $0.value.record.name })
         precondition(specBytes == podTable.values.reduce(0) { $0 + $1.bytes })
         let addresses = records.compactMap(\.address?.address)

@@ -5,9 +5,9 @@ extension SchedulingMachine {
     /// The uids of the workloads' pods that will be gone when their rollouts end: those that are being deleted, those
     /// of earlier templates, and those of a surge. Only the workloads of the `pending` pods are considered.
     public func transientPods(beside pending: [PodRecord]) -> Set<UInt64> {
-        let owners: Set<PodOwner?> = Set(pending.map(\.owner))
-        let transient: [PodRecord] = pods.filter { pod in
-            guard owners.contains(pod.owner), let workload = workload(withPod: pod.name),
+        let owners: Set<PodOwner> = Set(pending.compactMap(\.owner))
+        let transient: [PodRecord] = owners.flatMap(pods(ownedBy:)).filter { pod in
+            guard let workload = workload(withPod: pod.name),
                 workload.id.owner == pod.owner
             else { return false }
             if case .rolling = workload.definition.rules, workload.number(of: pod.name) ?? 0 >= workload.replicas {

@@ -98,6 +98,7 @@ extension SchedulingMachine {
             let uid = nextUID(index)
             podTable[spec.name] = Stored(
                 record: PodRecord(spec: spec, uid: uid, owner: owner, createdMilliseconds: now), bytes: bytes)
+            reindex(from: nil, to: pod(named: spec.name))
             specBytes += bytes
             changed.insert(spec.name)
             assignAddress(to: spec.name)
@@ -273,7 +274,7 @@ extension SchedulingMachine {
         }
     }
 
-    /// Changes a record. All changes use this function, which also maintains the index by node and the list of changed
+    /// Changes a record. All changes use this function, which also maintains the indexes and the list of changed
     /// pods.
     mutating func change(_ name: String, _ edit: (inout PodRecord) -> Void) {
         guard var stored = podTable[name] else { return }
@@ -281,10 +282,7 @@ extension SchedulingMachine {
         edit(&stored.record)
         guard stored.record != before else { return }
         precondition(stored.record.name == name && stored.record.uid == before.uid, "a pod keeps its name and uid")
-        if before.node != stored.record.node {
-            if let node = before.node { unlink(name, node) }
-            if let node = stored.record.node { byNode[node, default: []].insert(name) }
-        }
+        reindex(from: before, to: stored.record)
         podTable[name] = stored
         changed.insert(name)
     }
@@ -302,16 +300,10 @@ extension SchedulingMachine {
 
     private mutating func remove(_ name: String) {
         guard let stored = podTable.removeValue(forKey: name) else { return }
-        if let node = stored.record.node { unlink(name, node) }
+        reindex(from: stored.record, to: nil)
         if let address = stored.record.address { podAddresses.remove(address.address) }
         specBytes -= stored.bytes
         changed.insert(name)
-    }
-
-    private mutating func unlink(_ name: String, _ node: NodeID) {
-        let removed = byNode[node]?.remove(name)
-        precondition(removed != nil, "the index by node lists the pod")
-        if byNode[node]?.isEmpty == true { byNode[node] = nil }
     }
 }
 

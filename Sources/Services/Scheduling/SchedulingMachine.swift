@@ -28,7 +28,11 @@ public struct SchedulingMachine: Sendable {
     }
 
     var podTable: [String: Stored] = [:]
-    var byNode: [NodeID: Set<String>] = [:]
+    var podIndex: PodIndex = PodIndex()
+    /// These marks advance with any command or pod, with a parked pod, and with a pod of an owner.
+    public internal(set) var changeMark: ChangeMark = ChangeMark()
+    var parkedMark: ChangeMark = ChangeMark()
+    var ownerMarks: [PodOwner: ChangeMark] = [:]
     var gatherTable: [String: GatherRecord] = [:]
     /// All workloads, by name.
     var workloadTable: [String: WorkloadRecord] = [:]
@@ -61,25 +65,10 @@ public struct SchedulingMachine: Sendable {
     // MARK: - Reading
 
     /// All pods, ordered by name.
-    public var pods: [PodRecord] { podTable.keys.sorted().compactMap { podTable[$0]?.record } }
+    public var pods: [PodRecord] { records(podTable.keys) }
     public var podCount: Int { podTable.count }
     public var objectCount: Int { podTable.count + workloadTable.count + configTable.count }
     public func pod(named name: String) -> PodRecord? { podTable[name]?.record }
-
-    /// The pods that are bound to a node, ordered by name.
-    public func pods(on node: NodeID) -> [PodRecord] {
-        (byNode[node] ?? []).sorted().compactMap { podTable[$0]?.record }
-    }
-
-    /// The pods of an owner, ordered by name.
-    public func pods(ownedBy owner: PodOwner) -> [PodRecord] {
-        podTable.values.lazy.map(\.record).filter { $0.owner == owner }.sorted { $0.name < $1.name }
-    }
-
-    /// The pods that wait for a node, oldest first.
-    public var unboundPods: [PodRecord] {
-        podTable.values.map(\.record).filter(\.isUnbound).sorted { $0.uid < $1.uid }
-    }
 
     public var counts: PodCounts {
         var counts = PodCounts()
@@ -138,6 +127,7 @@ public struct SchedulingMachine: Sendable {
     public mutating func apply(_ command: SchedulingCommand, index: UInt64, now: UInt64, level: Int = .max)
         -> SchedulingResult
     {
+        changeMark.advance()
         switch command {
         case .createPods(let specs, let owner): return create(specs, owner, isApply: false, index: index, now: now)
         case .applyPods(let specs, let owner): return create(specs, owner, isApply: true, index: index, now: now)

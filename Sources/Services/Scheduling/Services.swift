@@ -106,7 +106,7 @@ extension SchedulingMachine {
 
     /// All pods to which a Service may lead, ordered by name. Empty if there are no Services.
     private var servingPods: [PodRecord] {
-        serviceTable.isEmpty ? [] : podTable.values.map(\.record).filter(\.mayServe).sorted { $0.name < $1.name }
+        serviceTable.isEmpty ? [] : unparkedPods.filter(\.mayServe)
     }
 
     private func document(

@@ -46,6 +46,8 @@ public struct WorkloadController: Sendable {
     private var busyAt: [UInt64: MonotonicTime] = [:]
     /// Since when the pods with these uids have been ready. Nil before the first call of `commands`.
     private var readySince: [UInt64: MonotonicTime]?
+    /// By name, the workloads that have no step until they or their pods change, with the uids of their ready pods.
+    private var settled: [String: (record: WorkloadRecord, pods: ChangeMark?, ready: [UInt64])] = [:]
     /// Ended pods with these names are not replaced before these times.
     private var pausedUntil: [String: MonotonicTime] = [:]
     /// For each workload by name: its ``WorkloadRecord/step`` when the last command for it was proposed, and the time
@@ -63,12 +65,16 @@ public struct WorkloadController: Sendable {
         _ scheduling: SchedulingMachine, _ surroundings: WorkloadSurroundings = WorkloadSurroundings(),
         now: MonotonicTime
     ) -> [WorkloadCommand] {
-        let workloads = scheduling.workloads
-        guard !workloads.isEmpty else {
+        let all = scheduling.workloads
+        guard !all.isEmpty else {
             self = WorkloadController()
             return []
         }
-        let pods = Dictionary(grouping: scheduling.pods, by: \.owner)
+        settled = settled.filter { name, seen in
+            scheduling.workloadTable[name] == seen.record && scheduling.ownerMarks[seen.record.id.owner] == seen.pods
+        }
+        let workloads = all.filter { settled[$0.name] == nil }
+        let pods = Dictionary(workloads.map { ($0.id.owner, scheduling.pods(ownedBy: $0.id.owner)) }) { $1 }
         let since = note(workloads.flatMap { pods[$0.id.owner] ?? [] }, now: now)
         pausedUntil = pausedUntil.filter { $0.value > now }
         let paused = Set(pausedUntil.keys)
@@ -83,8 +89,14 @@ public struct WorkloadController: Sendable {
         minute = surroundings.minute
         var commands: [WorkloadCommand] = []
         for workload in workloads where proposed[workload.name]?.number != workload.step {
+            var meetsStranger: Bool = false
             let sight = WorkloadSight(
-                pods: pods[workload.id.owner] ?? [], nodes: nodes, isTaken: { scheduling.pod(named: $0) != nil },
+                pods: pods[workload.id.owner] ?? [], nodes: nodes,
+                isTaken: { name in
+                    guard let pod = scheduling.pod(named: name) else { return false }
+                    if pod.owner != workload.id.owner { meetsStranger = true }
+                    return true
+                },
                 isSteady: { since[$0.uid].map { now - $0 >= WorkloadController.steadyTime } ?? false },
                 mayReplace: { !paused.contains($0.name) },
                 work: { busyAt[$0.uid].map { $0 == now ? .busy : .betweenJobs } ?? .idle },
@@ -100,6 +112,7 @@ public struct WorkloadController: Sendable {
                 pause(workload, step, scheduling, now: now)
                 command = .take(step)
             } else {
+                if !meetsStranger { settleIfAtRest(workload, sight, scheduling) }
                 continue
             }
             proposed[workload.name] = (workload.step, now)
@@ -108,11 +121,27 @@ public struct WorkloadController: Sendable {
         return commands
     }
 
+    /// Notes a workload without a step as settled, unless time, nodes, queues or elections could give it one.
+    private mutating func settleIfAtRest(
+        _ workload: WorkloadRecord, _ sight: WorkloadSight, _ scheduling: SchedulingMachine
+    ) {
+        switch workload.definition.rules {
+        case .everyNode, .schedule: return
+        case .rolling, .recreate, .ordered, .job: break
+        }
+        let ready: [PodRecord] = sight.pods.filter { $0.isReady || $0.isStandby }
+        guard workload.id.kind != "WorkQueue", workload.definition.scaling == nil, ready.allSatisfy(sight.isSteady),
+            sight.pods.allSatisfy({ workload.matches($0) && sight.mayReplace($0) })
+        else { return }
+        settled[workload.name] = (workload, scheduling.ownerMarks[workload.id.owner], ready.map(\.uid))
+    }
+
     /// Notes which pods are ready. A new leader treats pods that are already ready as if they had been ready for
     /// ``steadyTime``.
     private mutating func note(_ pods: [PodRecord], now: MonotonicTime) -> [UInt64: MonotonicTime] {
         let known = readySince
         var since: [UInt64: MonotonicTime] = [:]
+        for uid in settled.values.flatMap(\.ready) { since[uid] = known?[uid] }
         for pod in pods where pod.isReady || pod.isStandby {
             since[pod.uid] = known.map { $0[pod.uid] ?? now } ?? now - WorkloadController.steadyTime
         }

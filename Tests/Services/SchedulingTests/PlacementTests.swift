@@ -26,6 +26,34 @@ import Testing
         return Placement.place(pending: pods, nodes: nodes, existing: existing, generator: &generator)
     }
 
+    @Test func aWaitingPodIsTriedAgainOnlyWhenItsNeedsHaveChanged() {
+        var (machine, queue, nodes) = (SchedulingMachine(), PlacementQueue(), [node(1)])
+        nodes[0].capacity.cpuMilli = 1_000
+        func apply(_ command: SchedulingCommand) { _ = machine.apply(command, index: 1, now: 0) }
+        func round() -> [String] {
+            queue.checkInvariants(machine, nodes: nodes)
+            let tried = queue.pending(in: machine, nodes: nodes)
+            let outcome = place(tried, nodes, existing: machine.pods)
+            if outcome.bindings.isEmpty, outcome.explanations(for: tried).isEmpty {
+                queue.settle(tried, in: machine, nodes: nodes)
+            }
+            apply(.explain(outcome.explanations(for: tried)))
+            apply(.bind(outcome.bindings))
+            machine.checkInvariants()
+            return tried.map(\.name)
+        }
+        apply(
+            .createPods(
+                ["a", "b"].map { pending($0) { $0.containers[0].resources.cpuMilli = 1_000 }.spec }, owner: nil))
+        #expect([round(), round(), round()] == [["a", "b"], ["b"], []])
+        apply(.createPods([Fixture.spec("small")], owner: nil))
+        #expect([round(), round()] == [["small"], []])
+        nodes[0].tags = ["disk": "fast"]
+        #expect([round(), round()] == [["b"], []])
+        apply(.nodeGone(nodes[0].id))
+        #expect(round() == ["b"] && machine.pod(named: "b")?.node != nil)
+    }
+
     @Test func podsGoWhereFewestAre() {
         let pods = (0..<6).map { pending("p\($0)", UInt64($0 + 1)) }
         let placed = place(pods, [node(1, pods: 3), node(2), node(3)])
