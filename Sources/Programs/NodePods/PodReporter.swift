@@ -18,7 +18,9 @@ final class PodReporter {
 
     private let loop: EventLoop
     private var findings: [RunKey: Findings] = [:]
-    private var unsent: [PodReport] = []
+    private var unsent: [PodReport?] = []
+    /// Where the newest report of each run is in `unsent`.
+    private var places: [RunKey: Int] = [:]
     weak var runtime: PodRuntime?
     var onReports: (([PodReport]) -> Void)?
 
@@ -72,7 +74,7 @@ final class PodReporter {
         var report: PodReport = report
         if let found = findings[key] { add(found, to: &report.status, record?.spec) }
         if unsent.isEmpty { loop.beforeWaiting { [weak self] in self?.flush() } }
-        unsent.removeAll { $0.uid == key.uid && $0.generation == key.generation }
+        if let earlier = places.updateValue(unsent.count, forKey: key) { unsent[earlier] = nil }
         unsent.append(report)
     }
 
@@ -91,8 +93,8 @@ final class PodReporter {
     }
 
     private func flush() {
-        let reports: [PodReport] = unsent
-        unsent = []
+        let reports: [PodReport] = unsent.compactMap { $0 }
+        (unsent, places) = ([], [:])
         onReports?(reports)
     }
 }

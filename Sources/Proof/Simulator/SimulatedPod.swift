@@ -64,6 +64,7 @@ struct SimulatedPod {
         pending.removeAll { $0.at <= now }
         for event in isAlive(now: now) ? due + [.tick] : [.sandboxLost(message: "its lease has ended")] {
             for action in lifecycle.handle(event, now: now) { perform(action, now) }
+            lifecycle.checkInvariants()
         }
         isRunning = lifecycle.status.phase == .running
     }

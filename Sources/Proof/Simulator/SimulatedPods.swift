@@ -43,7 +43,9 @@ final class SimulatedPods {
 
     func input(_ input: PodInput) throws {
         if case .read(let records?) = input { givenUp = Set(records.filter(\.mayStillRun).map { RunKey($0) }) }
-        for effect in machine.handle(input, now: clock()) {
+        let effects: [PodEffect] = machine.handle(input, now: clock())
+        machine.checkInvariants()
+        for effect in effects {
             switch effect {
             case .act(let key, let action): try perform(action, key)
             case .report(_, let report): onInput?(.podReports([report]))
