@@ -278,6 +278,7 @@ public final class Agent {
         pods.volumes.onReport = { [weak self] in self?.input(.volumeReport($0)) }
         pods.volumes.onLog = { [weak self] level, text in self?.log(level, text) }
         pods.cronJob = { [weak self] in self?.core.cronJob(of: $0) }
+        pods.jobOwner = { [weak self] in self?.core.scatterJob(ofPod: $0.name)?.owner }
         pods.runtime?.onLastUsage = { [weak self] in self?.recordLastUsage(of: $0) }
         pods.leads = { [weak self] in self?.core.leads($0) ?? false }
         pods.runtime?.ownerAccess = { [weak self] in self?.ownerAccess(of: $0) ?? OwnerAccess() }

@@ -93,7 +93,9 @@ extension PodAgent {
     /// but continues the previous pod's work on the same files.
     func identity(of record: PodRecord) -> PodIdentity {
         if let cronJob = cronJob?(record) { return PodIdentity(name: "cronjob/" + cronJob, isBatch: false) }
-        if case .gather = record.owner { return PodIdentity(name: record.name, isBatch: true) }
+        if case .gather = record.owner {
+            return PodIdentity(name: record.name, isBatch: true, jobOwner: jobOwner?(record))
+        }
         return PodIdentity(name: record.name, isBatch: record.spec.restartPolicy != .always)
     }
 

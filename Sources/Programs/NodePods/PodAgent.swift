@@ -43,6 +43,8 @@ package final class PodAgent {
     package var agentHolders: ConnectionHolders?
     /// The name of the CronJob to which a pod belongs, if any.
     package var cronJob: ((PodRecord) -> String?)?
+    /// Returns the owner of a pod's scatter job.
+    package var jobOwner: ((PodRecord) -> String?)?
     package var startTurn: ((PodRecord) -> StartTurn?)?
     /// Returns the kinds of resource limits that are not enforced for a pod. Such limits only reserve capacity on the
     /// node.
