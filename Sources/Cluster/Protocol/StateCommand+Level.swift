@@ -24,6 +24,7 @@ extension StateCommand {
         case .scatter(let command): command.neededLevel
         case .scheduling(.reportVolumes(let report)):
             report.hasReturned ? FeatureLevel.awaitedNodes : FeatureLevel.volumeReports
+        case .credential(.renew): FeatureLevel.renewCommand
         case .scheduling(.mark): FeatureLevel.nodeMarks
         case .scheduling(.giveUpAwaitedNodes): FeatureLevel.awaitedNodes
         case .scheduling(let command) where command.newPods.contains(where: \.needsLevel3): FeatureLevel.hostResources

@@ -5,7 +5,7 @@
 /// the table of those options, `codegen/job_options.py`.
 public enum FeatureLevel {
     /// The highest level whose log this release can apply. Releases before the first level count as level 0.
-    public static let highest: Int = 6
+    public static let highest: Int = 7
     /// The largest feature level that decoders accept from the network or the disk.
     public static let limit: Int = 10_000
 
@@ -124,4 +124,13 @@ public enum FeatureLevel {
     public static let confirmedUpdates: Int = 6
     /// A job is pinned to one image of the container workers.
     public static let workerImages: Int = 6
+
+    // MARK: Release 0.7.0
+
+    /// A job's record stays until it expires, or until a full table needs its place.
+    public static let jobPlaces: Int = 7
+    /// The scatter jobs of all runs of a CronJob have one owner.
+    public static let cronJobOwners: Int = 7
+    /// A command renews a credential only if it still exists.
+    public static let renewCommand: Int = 7
 }

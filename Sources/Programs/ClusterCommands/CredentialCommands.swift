@@ -27,10 +27,12 @@ package struct CredentialGroup: ParsableCommand {
 
             A name may end with * for all names that begin so.
             """,
-        subcommands: [CredentialCreate.self, CredentialList.self, CredentialRevoke.self])
+        subcommands: [CredentialCreate.self, CredentialList.self, CredentialRenew.self, CredentialRevoke.self])
 
     package init() {}
 }
+
+private let usualLifetime: TimeSpan = .seconds(30 * 86_400)
 
 /// Changes the credentials or the keys of the cluster.
 func changeAccess(_ command: CredentialCommand, _ client: ClusterClient) async throws(CoterieError) {
@@ -162,7 +164,7 @@ package struct CredentialCreate: ParsableCommand {
             throw CoterieError(.conflict, "\(file) exists", hint: "name a new file, or remove it yourself")
         }
         let created = UInt64(max(0, time(nil)))
-        let seconds = (expires ?? .seconds(30 * 86_400)).seconds.rounded(.up)
+        let seconds = (expires ?? usualLifetime).seconds.rounded(.up)
         var system = SystemRandomNumberGenerator()
         let credential = Credential(
             id: CredentialID(system.next()), name: name,
@@ -210,6 +212,49 @@ struct CredentialList: ParsableCommand {
     }
 }
 
+/// The listed credential with this id or name.
+private func findCredential(_ wanted: String, _ client: ClusterClient) async throws -> CredentialID {
+    let all = try await client.query(.credentials).list("credentials")
+    let found = all.filter { $0.string("id") == wanted || $0.string("name") == wanted }
+    guard let id = found.first.flatMap({ CredentialID(text: $0.string("id")) }) else {
+        throw CoterieError(.notFound, "there is no credential \(wanted)", hint: "see: coterie credential list")
+    }
+    guard found.count == 1 else {
+        throw CoterieError(
+            .conflict, "\(found.count) credentials are called \(wanted)",
+            hint: "name one by its id: " + found.map { $0.string("id") }.joined(separator: ", "))
+    }
+    return id
+}
+
+struct CredentialRenew: ParsableCommand {
+    static let configuration: CommandConfiguration = CommandConfiguration(
+        commandName: "renew", abstract: "Extend a credential or a login, also after it has expired.",
+        discussion:
+            "Its key, permissions, account, jobs and cached results stay.\n\ncoterie credential renew 3f9c1d2e4b5a6978")
+    @Argument(help: "The id or the name of the credential.") var credential: String
+    @Option(
+        help: ArgumentHelp("How long it is valid from now (default 30d).", valueName: "duration"),
+        transform: parsePositiveDuration)
+    var expires: TimeSpan?
+    @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
+
+    func run() throws {
+        let lifetime = UInt64((expires ?? usualLifetime).seconds.rounded(.up))
+        try Invocation.withClient { [credential] client in
+            // The list leaves out credentials that expired long ago.
+            let id: CredentialID =
+                if let id = CredentialID(text: credential) { id } else { try await findCredential(credential, client) }
+            let now: UInt64 = try await CredentialCreate.key(of: id, client).seconds ?? UInt64(max(0, time(nil)))
+            try await changeAccess(.renew(id, until: now + lifetime), client)
+            let end: String = LogTime.seconds(milliseconds: (now + lifetime) * 1_000)
+            Invocation.show(["id": .string(id.description), "expires": .string(end)]) { _ in
+                "credential \(id) is valid until \(end)\n"
+            }
+        }
+    }
+}
+
 struct CredentialRevoke: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "revoke", abstract: "Make a credential worthless at once.",
@@ -220,16 +265,7 @@ struct CredentialRevoke: ParsableCommand {
     func run() throws {
         let wanted = credential
         try Invocation.withClient { client in
-            let all = try await client.query(.credentials).list("credentials")
-            let found = all.filter { $0.string("id") == wanted || $0.string("name") == wanted }
-            guard let id = found.first.flatMap({ CredentialID(text: $0.string("id")) }) else {
-                throw CoterieError(.notFound, "there is no credential \(wanted)", hint: "see: coterie credential list")
-            }
-            guard found.count == 1 else {
-                throw CoterieError(
-                    .conflict, "\(found.count) credentials are called \(wanted)",
-                    hint: "name one by its id: " + found.map { $0.string("id") }.joined(separator: ", "))
-            }
+            let id: CredentialID = try await findCredential(wanted, client)
             try await changeAccess(.revoke(id), client)
             Invocation.show(["revoked": .string(id.description)]) { _ in "credential \(id) is revoked\n" }
         }

@@ -55,6 +55,9 @@ public struct CredentialMachine: Sendable {
             guard credentials.removeValue(forKey: id) != nil else {
                 return .refused(.notFound, "there is no credential \(id)")
             }
+        case .renew(let id, let end):
+            if let refusal = refusal(toRenew: id, until: end) { return refusal }
+            credentials[id]?.expires = end
         case .replaceKey(let replacement):
             let issuers = credentials.values.filter { !$0.isExpired(at: replacement.created) }.map(\.issuer)
             if let refusal = keys.apply(replacement, issuersInUse: Set(issuers), now: milliseconds) { return refusal }
@@ -62,6 +65,23 @@ public struct CredentialMachine: Sendable {
         }
         hasChanged = true
         return .done
+    }
+
+    private func refusal(toRenew id: CredentialID, until end: UInt64) -> CredentialResult? {
+        guard let known = credentials[id] else {
+            return .refused(.notFound, "there is no credential \(id), and a revoked one cannot be renewed")
+        }
+        guard !known.claims.isEmpty else { return .refused(.badInput, "\(id) is a token: make a new one") }
+        guard known.issuer.isEmpty || keys.mayIssue(known.issuer) else {
+            return .refused(.notAllowed, "the key that issued credential \(id) was replaced: make a new credential")
+        }
+        guard end <= CredentialLimits.latestSeconds else {
+            return .refused(.badInput, "the end of the credential is too far away")
+        }
+        guard end < known.expires else { return nil }
+        return .refused(
+            .conflict, "credential \(id) is already valid until \(LogTime.seconds(milliseconds: known.expires * 1_000))"
+        )
     }
 
     /// Makes all existing credentials expire no later than the replaced issuing key (the key from which their own keys

@@ -63,6 +63,8 @@ public struct Credential: Hashable, Sendable {
 public enum CredentialCommand: Hashable, Sendable {
     case create(Credential)
     case revoke(CredentialID)
+    /// Sets a later end, in seconds since 1970. Unlike `create`, it cannot bring back a revoked credential.
+    case renew(CredentialID, until: UInt64)
     case replaceKey(KeyReplacement)
 }
 
@@ -109,6 +111,10 @@ extension CredentialCommand {
         case .revoke(let id):
             writer.u8(2)
             writer.u64(id.number)
+        case .renew(let id, let end):
+            writer.u8(5)
+            writer.u64(id.number)
+            writer.varint(end)
         case .replaceKey(let replacement):
             writer.u8(3)
             replacement.encode(into: &writer)
@@ -122,6 +128,7 @@ extension CredentialCommand {
         case 2: self = .revoke(CredentialID(try reader.u64()))
         case 3: self = .replaceKey(try KeyReplacement(decoding: &reader))
         case 4: self = .create(try Credential(decoding: &reader, hasIssuer: true))
+        case 5: self = .renew(CredentialID(try reader.u64()), until: try reader.varint())
         default: throw .invalid(at: at, what: "credential command")
         }
     }

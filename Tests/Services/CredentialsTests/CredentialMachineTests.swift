@@ -14,6 +14,19 @@ import Wire
             expires: created + days * CredentialMachineTests.day)
     }
 
+    @Test func aRenewalOnlyExtendsACredentialThatExists() {
+        var machine = CredentialMachine()
+        let allow = ["jobs", "account:alice"]
+        let renewed = credential(1, days: 9, allow: allow)
+        _ = machine.apply(.create(credential(1, allow: allow)), now: 0)
+        _ = machine.apply(.create(credential(2, allow: ["token:join"])), now: 0)
+        let codes = [(1, renewed.expires), (1, 2_000), (1, .max), (2, renewed.expires), (3, renewed.expires)].map {
+            machine.apply(.renew(CredentialID($0), until: $1), now: 0).error?.code
+        }
+        #expect(codes == [nil, .conflict, .badInput, .badInput, .notFound])
+        #expect(machine[CredentialID(1)] == renewed)
+    }
+
     @Test func aCredentialExistsFromItsCreationToItsRevocation() {
         var machine = CredentialMachine()
         #expect(machine.apply(.create(credential(1)), now: 0) == .done)
@@ -101,7 +114,9 @@ import Wire
     }
 
     @Test func commandsAndResultsSurviveTheirBytes() throws {
-        for command in [CredentialCommand.create(credential(7)), .revoke(CredentialID(.max))] {
+        for command in [
+            CredentialCommand.create(credential(7)), .revoke(CredentialID(.max)), .renew(CredentialID(7), until: 9),
+        ] {
             var writer = ByteWriter()
             command.encode(into: &writer)
             var reader = ByteReader(writer.bytes)

@@ -85,6 +85,8 @@ public protocol AccessFacts {
     /// The claims of the pods of a scatter job.
     func claims(ofJob id: String) -> [Claim]
     func owner(ofPod name: String) -> PodOwner?
+    /// The CronJob that owns the scatter jobs which this pod submits.
+    func cronJob(ofPod name: String) -> String?
     /// The tube of a queue job; nil if there is no such job. A job never moves to another tube.
     func tube(ofJob id: UInt64) -> String?
     /// The ``Authority/jobOwner`` of a scatter job; nil if there is no such job.
@@ -142,7 +144,7 @@ public enum AccessTable {
                 CoterieError(.notAllowed, "only the cluster's owner changes its hosts", hint: "use coterie up --hosts"))
         case (_, .command(.scatter(let command)))
         where command.action == .resume
-            && facts.owner(ofJob: command.id).map({ $0 != authority.jobOwner(facts) }) == true:
+            && facts.owner(ofJob: command.id).map({ !authority.owns(jobsOf: $0, facts) }) == true:
             return .refused(CoterieError(.notAllowed, "only its own client can resume gather \(command.id)"))
         case (.operator, .command), (.queuePort, .command(.queue)): return .allowed
         default: break
@@ -367,7 +369,14 @@ public enum AccessTable {
     }
 }
 
+extension AccessFacts {
+    public func cronJob(ofPod name: String) -> String? { nil }
+}
+
 extension ReplicatedState: AccessFacts {
+    func cronJob(ofPod name: String) -> String? {
+        level >= FeatureLevel.cronJobOwners ? scheduling.pod(named: name).flatMap(scheduling.cronJob) : nil
+    }
     func claims(of credential: CredentialID) -> [Claim]? { credentials[credential]?.claims }
     func claims(ofPod name: String) -> [Claim] { scheduling.pod(named: name)?.spec.claims ?? [] }
     func owner(ofPod name: String) -> PodOwner? { scheduling.pod(named: name)?.owner }

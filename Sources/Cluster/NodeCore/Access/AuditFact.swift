@@ -91,6 +91,7 @@ public struct AuditFact: Hashable, Sendable {
         case .scheduling(let command): words(command)
         case .scatter(let command): words(command)
         case .credential(.create(let credential)): ("credential.create", credential.id.description, true)
+        case .credential(.renew(let id, _)): ("credential.renew", id.description, true)
         case .credential(.revoke(let id)): ("credential.revoke", id.description, true)
         case .credential(.replaceKey(let replacement)): ("key.rotate", replacement.name, true)
         case .level(.hold(let isHeld)): (isHeld ? "upgrade.hold" : "upgrade.finish", "", true)

@@ -17,8 +17,18 @@ extension Authority {
     }
 
     /// The owner of this client's jobs. All pods of a workload share one owner, so that a newly elected pod can
-    /// continue the jobs of its predecessor.
+    /// continue the jobs of its predecessor. So do all runs of a CronJob, which thus share a cache.
     func jobOwner(_ facts: some AccessFacts) -> String {
+        guard case .pod(let name) = self, let cronJob = facts.cronJob(ofPod: name) else { return directOwner(facts) }
+        return PodOwner.pattern(kind: "CronJob", name: cronJob).text
+    }
+
+    /// A CronJob's run also keeps the jobs that it has submitted below ``FeatureLevel/cronJobOwners``.
+    func owns(jobsOf owner: String, _ facts: some AccessFacts) -> Bool {
+        owner == jobOwner(facts) || owner == directOwner(facts)
+    }
+
+    private func directOwner(_ facts: some AccessFacts) -> String {
         guard case .pod(let name) = self, let owner = facts.owner(ofPod: name), case .pattern = owner else {
             return jobOwner
         }
@@ -65,7 +75,7 @@ enum JobsPermission {
             id = named
         }
         guard let owner = facts.owner(ofJob: id) else { return .unknownJob }
-        guard owner != authority.jobOwner(facts) else { return .allowed }
+        guard !authority.owns(jobsOf: owner, facts) else { return .allowed }
         return .refused(
             CoterieError(
                 .notAllowed, "gather \(id) is somebody else's", hint: "other people's jobs need the permission pods"))
