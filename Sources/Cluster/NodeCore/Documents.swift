@@ -90,7 +90,10 @@ extension NodeCore {
                 state.scheduling.serviceDocument(name, address: addressOfNode, holders: state.leases.podThatHolds),
                 "Service \(name)")
         case .images: return .success(state.scheduling.imageListDocument(architectures: architectures))
-        case .gathers: return .success(gatherListDocument)
+        case .gathers: return .success(gatherListDocument(nil))
+        case .selectedGathers(let filter): return .success(gatherListDocument(filter))
+        case .ownGathers(let filter): return .success(["ids": .strings(filter.owner == nil ? [] : gathers(filter).ids)])
+        case .leaf(let pod, let id): return found(leafDocument(pod, of: id), "gather \(id)")
         case .gather(let id): return found(gatherDocument(id), "gather \(id)")
         case .scatterRevision(let id):
             return .success(["revision": state.scatter[id].map { JSONValue($0.revision) } ?? .null])
@@ -375,7 +378,8 @@ extension NodeCore {
         let name = record.name.isEmpty ? "" : " (\(record.name))"
         let error = CoterieError(
             .notAllowed, "the credential \(credential)\(name) expired at \(end)",
-            hint: "ask for a new one, made with: coterie credential create")
+            hint: record.claims.isEmpty
+                ? "ask for a new token" : "the owner renews it with: coterie credential renew \(credential)")
         return (error, true)
     }
 

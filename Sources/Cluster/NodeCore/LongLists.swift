@@ -11,7 +11,7 @@ extension NodeCore {
         let items: Int =
             switch query {
             case .pods, .workloads, .configs, .volumeClaims: state.scheduling.objectCount
-            case .gathers: state.scatter.jobCount
+            case .gathers, .selectedGathers, .ownGathers: state.scatter.jobCount
             case .queues, .localQueues: state.queues.tubeCount
             case .queueJobs(_, _, let limit): limit
             case .elections: state.leases.count

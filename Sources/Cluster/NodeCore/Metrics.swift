@@ -120,24 +120,13 @@ extension NodeCore {
     }
 
     private var gatherCounts: JSONValue {
-        var counts: [GatherState: Int] = [:]
-        for gather in gatherStates { counts[gather.state, default: 0] += 1 }
+        let counts: [GatherState: Int] = gatherTotals.jobs
         return .object(GatherState.allCases.map { .init($0.rawValue, JSONValue(counts[$0] ?? 0)) })
     }
 
     /// The numbers of shards in each state, summed over all gathers (scatter jobs) that the cluster remembers.
     private var shardCounts: JSONValue {
-        var sum = GatherProgress()
-        for gather in gatherStates {
-            sum.successful += gather.progress.successful
-            sum.failed += gather.progress.failed + gather.progress.timedOut
-            sum.cancelled += gather.progress.cancelled
-            sum.retried += gather.progress.retried
-            sum.hedged += gather.progress.hedged
-            guard !gather.state.isTerminal else { continue }
-            sum.running += gather.progress.running
-            sum.pending += gather.progress.pending
-        }
+        let sum: GatherProgress = gatherTotals.shards
         return [
             "pending": JSONValue(sum.pending), "running": JSONValue(sum.running),
             "successful": JSONValue(sum.successful), "failed": JSONValue(sum.failed),

@@ -35,6 +35,14 @@ public struct ContentView: Sendable {
     public var awaitedNodes: Int
     /// The feature level of the cluster.
     public var level: Int
+
+    public var storeView: StoreView {
+        var view = StoreView()
+        (view.jobs, view.members, view.isCurrent, view.level) = (jobs, members, isCurrent, level)
+        for peer in peers { view.peers[peer.id] = peer.isAlive }
+        view.leaving = Set(stores.filter { !$0.value.keepsCopies }.keys)
+        return view
+    }
 }
 
 extension ScatterNode {
@@ -112,21 +120,23 @@ extension NodeCore {
 
     /// The current distribution of the running jobs' leaf pods over the nodes. Nil while no job runs.
     var leafCensus: LeafCensus? {
-        state.scatter.running.isEmpty ? nil : LeafCensus(state.scatter, state.scheduling, nodes: scatterNodes)
+        state.scatter.running.isEmpty ? nil : censuses.census(state.scatter, state.scheduling, nodes: scatterNodes)
     }
 
     /// For each job that must give up leaf pods on this node, by the job's key: the limit that applies to its leaves
     /// here.
-    public var leafLimits: [UInt64: LeafLimit] { leafCensus.map { LeafAllotment($0).limits(on: options.id) } ?? [:] }
+    public var leafLimits: [UInt64: LeafLimit] {
+        guard !state.scatter.running.isEmpty else { return [:] }
+        return censuses.allotment(state.scatter, state.scheduling, nodes: scatterNodes).limits(on: options.id)
+    }
 
     /// The scatter job to which a pod belongs.
     public func scatterJob(ofPod name: String) -> ScatterJob? {
         if case .gather(let id) = state.scheduling.pod(named: name)?.owner { state.scatter[id] } else { nil }
     }
 
-    var gatherStates: [(state: GatherState, progress: GatherProgress)] {
-        state.scheduling.gathers.map { ($0.state, $0.progress) }
-            + state.scatter.jobs { !$0.isDeleted }.map { ($0.state, $0.progress(now: state.milliseconds)) }
+    var gatherTotals: JobTotals {
+        state.scheduling.gathers.reduce(into: state.scatter.totals) { $0.add($1.state, $1.progress) }
     }
 
     /// An estimate of the current log time, the clock that runs only while there is a leader: the time of the last
@@ -172,11 +182,40 @@ extension NodeCore {
             name: membership.displayName)
     }
 
-    /// `{"gathers":[…]}`, oldest first.
-    var gatherListDocument: JSONValue {
-        let all = state.scheduling.gathers.map { ($0.uid, $0.id) } + state.scatter.jobs.map { ($0.uid, $0.id) }
+    /// The members of a job's document that one leaf needs.
+    package func leafDocument(_ pod: String, of id: String) -> JSONValue? {
+        guard let job = state.scatter[id], !job.state.isTerminal else { return gatherDocument(id) }
+        var members: JSONMembers = .pairs([
+            "state": .string(job.state.rawValue), "graceMilliseconds": .int(options.silentNodeGrace.milliseconds),
+        ])
+        var pods: [PodRecord] = state.scheduling.podsWithoutDirectory(ownedBy: .gather(id))
+        if let own = state.scheduling.pod(named: pod), own.gather == id { pods.append(own) }
+        if let leases = leafLeases(of: job, pods: pods) { members.append(leases.member) }
+        return .object(members)
+    }
+
+    /// The ids of the selected jobs, oldest first, and how many jobs match without the limit.
+    func gathers(_ filter: JobFilter) -> (ids: [String], total: Int) {
+        let now: UInt64 = presentLogTime
+        var all: [(uid: UInt64, id: String, hasEnded: Bool)] = state.scatter.jobs(matching: filter, now: now)
+        // The jobs of older clients do not record their owner.
+        for old in state.scheduling.gathers
+        where filter.owner == nil
+            && filter.matches(state: old.state, endedAt: old.endedMilliseconds ?? 0, now: now)
+        {
+            all.append((old.uid, old.id, old.state.isTerminal))
+        }
+        all.sort { ($0.uid, $0.id) < ($1.uid, $1.id) }
+        let omitted: Int = all.indices.filter { all[$0].hasEnded }.dropLast(filter.limit ?? .max).last ?? -1
+        return (all.indices.filter { $0 > omitted || !all[$0].hasEnded }.map { all[$0].id }, all.count)
+    }
+
+    /// `{"gathers":[…]}`, oldest first, and with a filter also `total`.
+    func gatherListDocument(_ filter: JobFilter?) -> JSONValue {
+        let (ids, total): ([String], Int) = gathers(filter ?? JobFilter())
         let census: LeafCensus? = leafCensus
-        return ["gathers": .array(all.sorted { $0 < $1 }.compactMap { gatherDocument($0.1, census: census) })]
+        let list: JSONValue = ["gathers": .array(ids.compactMap { gatherDocument($0, census: census) })]
+        return filter == nil ? list : list.adding("total", JSONValue(total))
     }
 
     /// A ``ScatterJobUpdate``; nil for an unknown job.

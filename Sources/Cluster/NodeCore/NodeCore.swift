@@ -19,6 +19,7 @@ import Membership
 import Model
 import Protocol
 import Queues
+import ScatterJobs
 import Wire
 
 /// The step function of a node: see the head of this file. The driver calls ``takeEffects()`` once after each burst of
@@ -44,6 +45,7 @@ public struct NodeCore: Sendable {
     var state: ReplicatedState
     var router: CommandRouter
     var reconciler = Reconciler()
+    let censuses: CensusCache = CensusCache()
     var orders = AdminRequests()
     var podReports = PodReportQueue()
     var held = HeldRequests()

@@ -27,6 +27,8 @@ struct PodReportQueue: Sendable {
     static func delay(of report: PodReport, jobPod: PodRecord) -> TimeSpan {
         if report.gone { return .milliseconds(20) }
         guard jobPod.deleting || report.status.phase != .failed && report.status.message.isEmpty else { return .zero }
+        // A leaf in a shared directory gets its lease, and so its first shard, only once it is reported as running.
+        if jobPod.spec.sharesDirectory, !jobPod.deleting, report.status.phase == .running { return .milliseconds(50) }
         return .milliseconds(report.status.phase == .succeeded && !jobPod.deleting ? 100 : 300)
     }
 

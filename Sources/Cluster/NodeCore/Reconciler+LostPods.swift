@@ -47,8 +47,7 @@ extension Reconciler {
         immovableLeaves = immovable
         news += endLeases(view)
         // Also note nodes that went down before this leader took over.
-        let assigned = Set(view.scheduling.pods.compactMap(\.node))
-        for id in assigned.sorted() where view.membership.member(id).map({ !$0.state.isPresent }) ?? true {
+        for id in view.scheduling.nodesWithPods where view.membership.member(id).map({ !$0.state.isPresent }) ?? true {
             if downSince[id] == nil { downSince[id] = view.now }
         }
         return news

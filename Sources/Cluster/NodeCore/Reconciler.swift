@@ -89,6 +89,7 @@ struct Reconciler: Sendable {
     private var clearedRoots: [String] = []
     /// Bindings that were already proposed, by pod.
     private var proposedBindings: [String: UInt64] = [:]
+    private(set) var placements: PlacementQueue = PlacementQueue()
     private var workloads = WorkloadController()
     private(set) var scatterPods = ScatterPods()
 
@@ -148,6 +149,7 @@ struct Reconciler: Sendable {
     /// Forgets the state that only a leader needs, because this node does not lead.
     mutating func stopLeading() {
         proposedBindings = [:]
+        placements = PlacementQueue()
         workloads = WorkloadController()
         scatterPods = ScatterPods()
         keptUpSince = [:]
@@ -286,7 +288,7 @@ struct Reconciler: Sendable {
         -> (now: [SchedulingCommand], afterCreation: [PodBinding])
     {
         let scheduling = view.scheduling
-        let pending = scheduling.unboundPods
+        let pending = placements.pending(in: scheduling, nodes: view.nodes)
         let names = Set(pending.map(\.spec.name))
         proposedBindings = proposedBindings.filter { names.contains($0.key) }
         let open = pending.filter {
@@ -294,11 +296,13 @@ struct Reconciler: Sendable {
         }
         guard !open.isEmpty || !created.isEmpty else { return ([], []) }
         let placed = Placement.place(
-            pending: open + created, nodes: view.nodes, existing: scheduling.pods, claims: scheduling.volumeClaims,
+            pending: open + created, nodes: view.nodes, existing: scheduling.unparkedPods,
+            claims: scheduling.volumeClaims,
             transient: scheduling.transientPods(beside: open), generator: &generator)
         let bindings: [PodBinding] = placed.bindings.filter { names.contains($0.name) }
         var commands: [SchedulingCommand] = []
         let explanations = placed.explanations(for: open)
+        if explanations.isEmpty, placed.bindings.isEmpty { placements.settle(open, in: scheduling, nodes: view.nodes) }
         if !explanations.isEmpty { commands.append(.explain(explanations)) }
         if !bindings.isEmpty { commands.append(.bind(bindings)) }
         for binding in bindings { proposedBindings[binding.name] = binding.uid &+ binding.generation }
@@ -354,7 +358,7 @@ struct Reconciler: Sendable {
             view.nodes.map {
                 var node = ScatterNode($0, member: view.membership.member($0.id))
                 node.hasEnded = hasEnded($0.id, view)
-                node.imageSince = node.image.flatMap { imagesSince[$0] } ?? view.now
+                if let image = node.image { node.imageSince = imagesSince[image] ?? view.now }
                 if isSettling($0.id, view) { node.isPresent = true }
                 if view.scheduling.has(.unreached, $0.id) { node.isPresent = false }
                 return node
@@ -374,10 +378,10 @@ struct Reconciler: Sendable {
         let scheduling = view.scheduling
         var commands: [SchedulingCommand] = []
         var done: [String] = []
-        for pod in scheduling.pods where !pod.deleting {
-            guard case .gather(let id) = pod.owner, view.scatter[id] == nil else { continue }
-            let isEnded = scheduling.gather(id)?.state.isTerminal ?? true
-            if isEnded && (pod.status.phase.isTerminal || pod.node == nil) { done.append(pod.name) }
+        for id in scheduling.gathersWithPods
+        where view.scatter[id] == nil && scheduling.gather(id)?.state.isTerminal ?? true {
+            let pods = scheduling.pods(ownedBy: .gather(id))
+            done += pods.filter { !$0.deleting && ($0.status.phase.isTerminal || $0.node == nil) }.map(\.name)
         }
         if !done.isEmpty, clearedRoots != done {
             clearedRoots = done
@@ -433,7 +437,7 @@ extension Membership {
             var node = NodeView(
                 id: member.id, name: member.name, tags: member.tags, architecture: meta?.architecture ?? "",
                 isCordoned: scheduling.isCordoned(member.id) || scheduling.isRetired(member.id),
-                podCount: scheduling.pods(on: member.id).count { !$0.status.phase.isTerminal },
+                podCount: scheduling.livePodCount(on: member.id),
                 isAlive: member.state == .alive && !(member.id == options.id && isStopping), podLimit: options.podLimit)
             node.capacity = meta?.capacity ?? ResourceAmounts()
             node.ailment = meta?.ailment == .noSandbox && !hasSandbox ? nil : meta?.ailment?.text

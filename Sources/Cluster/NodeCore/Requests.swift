@@ -79,6 +79,9 @@ extension NodeCore {
         do { asked = try AccessRequest(request) } catch { return effects.append(.respond(id, .failure(error))) }
         switch (judge(asked, by: authority, from: .request(id)), asked, request) {
         case (.refused(let error), _, _): effects.append(.respond(id, .failure(error)))
+        case (.allowed, .query(.ownGathers(var filter)), .query):
+            filter.owner = jobOwner(authority)
+            startRead(.query(id, .ownGathers(filter)))
         case (.allowed, .query(let query), .query):
             if query.isLocal { effects.append(.respond(id, answerQuery(query))) } else { startRead(.query(id, query)) }
         case (.allowed, _, .command(let command)) where isWithheld(command, from: authority):

@@ -58,6 +58,13 @@ extension NodeCore {
         precondition(effects.isEmpty, "the driver has taken all effects")
     }
 
+    /// Compares the indexes, the kept census and the pods that placement skips with a full scan.
+    package func checkIndexes() {
+        state.scheduling.checkInvariants()
+        censuses.checkInvariants(state.scatter, state.scheduling)
+        reconciler.placements.checkInvariants(state.scheduling, nodes: scatterNodes.map(\.view))
+    }
+
     /// Describes what a node that has never belonged to a cluster waits for, for failure messages.
     package var bootstrapOutline: String {
         guard let bootstrap else { return founding == nil ? "no bootstrap" : "founding" }

@@ -60,7 +60,9 @@ public struct TrafficReports: Sendable {
 
 extension NodeCore {
     private var runningRoots: [PodRecord] {
-        state.scheduling.pods.filter { $0.spec.labels[StandingLabels.role] == "root" && $0.status.phase == .running }
+        state.scheduling.unparkedPods.filter {
+            $0.spec.labels[StandingLabels.role] == "root" && $0.status.phase == .running
+        }
     }
 
     public var otherNodesWithRoots: [SocketAddress] {

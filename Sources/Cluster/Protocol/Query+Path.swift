@@ -1,6 +1,7 @@
 // Queries as paths. Nodes and clients of all releases exchange these paths, so a path never changes.
 import Model
 import Queues
+import ScatterJobs
 import Wire
 
 extension Query {
@@ -51,7 +52,10 @@ extension Query {
         case .service(let name): join("services", name)
         case .images: "images"
         case .gathers: "gathers"
+        case .selectedGathers(let filter): "gathers?" + filter.parameters
+        case .ownGathers(let filter): "own-gathers?" + filter.parameters
         case .gather(let id): join("gathers", id)
+        case .leaf(let pod, let id): join("gathers", id) + "?leaf=" + percentEncoded(pod)
         case .attempts(let id, let after, let isLocal): join("attempts", id, "\(after)", isLocal ? "here" : nil)
         case .runningErrors(let id): join("running-errors", id)
         case .shardTimings(let id): join("shard-timings", id)
@@ -83,6 +87,10 @@ extension Query {
             switch parts.first {
             case "queues" where rest.isEmpty: name.last == UInt8(ascii: "/") ? .localQueues : .queues
             case "queues": try Query.inQueue(rest[0], Array(rest.dropFirst()))
+            case "gathers" where rest.isEmpty: Query(gathers: try JobFilter(parameters: Query.values(in: parameters)))
+            case "gathers" where rest.count == 1:
+                Query.values(in: parameters)["leaf"].map { .leaf($0, gather: rest[0]) } ?? .gather(rest[0])
+            case "own-gathers" where rest.isEmpty: .ownGathers(try JobFilter(parameters: Query.values(in: parameters)))
             case "usage": UsageQuery(rest, Query.values(in: parameters)).map { .usage($0) }
             case "queue-history" where rest.count <= 1: .queueHistory(rest.first)
             case "stored-logs" where rest.isEmpty: .storedLogs(parameters: parameters)
@@ -95,11 +103,13 @@ extension Query {
         self = query
     }
 
+    public init(gathers filter: JobFilter) { self = filter == JobFilter() ? .gathers : .selectedGathers(filter) }
+
     /// The queries whose path is one word.
     private static let plain: [String: Query] = {
         let all: [Query] = [
             .status, .problems, .members, .leader, .version, .raft, .metrics, .keys, .credentials, .snapshot,
-            .queueTotals, .tubeUse, .elections, .pods, .volumeClaims, .services, .images, .gathers, .ownPod,
+            .queueTotals, .tubeUse, .elections, .pods, .volumeClaims, .services, .images, .ownPod,
             .traffic(isLocal: false), .flows(.cluster),
         ]
         return Dictionary(uniqueKeysWithValues: all.map { ($0.path, $0) } + [("reservations", .reservations(after: 0))])
@@ -126,7 +136,6 @@ extension Query {
         case ("configs", 2): kind.map { .config(ConfigReference($0, rest[1])) }
         case ("configs", 3) where rest[2] == "data": kind.map { .configData(ConfigReference($0, rest[1])) }
         case ("services", 1): .service(name)
-        case ("gathers", 1): .gather(name)
         case ("attempts", 1): .attempts(gather: name, after: 0, isLocal: false)
         case ("attempts", 2...3) where rest.count == 2 || rest[2] == "here":
             natural(1).map { .attempts(gather: name, after: $0, isLocal: rest.count == 3) }

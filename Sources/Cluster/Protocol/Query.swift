@@ -2,6 +2,7 @@
 // `Query+Path.swift`.
 import Model
 import Queues
+import ScatterJobs
 
 /// A read. The answer is a JSON document, or a stream of them for a watch.
 public enum Query: Hashable, Sendable {
@@ -67,7 +68,13 @@ public enum Query: Hashable, Sendable {
     case images
 
     case gathers
+    /// Nodes up to 0.6.0 ignore the filter, and their answer has no `total`.
+    case selectedGathers(JobFilter)
+    /// Like `selectedGathers`, but only the ids of the caller's own jobs.
+    case ownGathers(JobFilter)
     case gather(String)
+    /// The state of a scatter job and the lease of one leaf. Nodes up to 0.6.0 answer with the job's whole document.
+    case leaf(String, gather: String)
     /// The attempts to run the shards of a scatter job. With `isLocal`, the node asks no other node.
     case attempts(gather: String, after: Int, isLocal: Bool)
     /// The last part of what each running shard has written to standard error.
@@ -145,7 +152,7 @@ extension Query {
         case .members, .problems: .claim(.members)
         case .status, .raft, .metrics, .roundTrip, .keys, .tubeUse, .reservations, .pods, .pod, .workloads, .workload,
             .workloadHistory, .volumeClaims, .volumeClaim, .configs, .config, .services, .service, .images, .gathers,
-            .traffic, .flows, .storedLogs, .events:
+            .selectedGathers, .traffic, .flows, .storedLogs, .events:
             .claim(.read)
         case .podLog(let log): .logsOfPod(log.pod)
         case .usage(let usage): .claim(usage.claim)
@@ -158,7 +165,8 @@ extension Query {
         case .elections: .claim(.election("*", .observe))
         case .election(let name): .claim(.election(name, .observe))
         case .gather(let id), .attempts(let id, _, _), .runningErrors(let id): .claim(.gather(id, reports: false))
-        case .shardTimings(let id): .claim(.gather(id, reports: false))
+        case .ownGathers: .claim(.jobs)
+        case .shardTimings(let id), .leaf(_, let id): .claim(.gather(id, reports: false))
         // The whole record needs the stronger permission, because it contains the values of the job's environment.
         case .scatterRevision(let id), .scatterRecord(let id, _, _): .claim(.gather(id, reports: true))
         // The values of ConfigMaps and Secrets need the permission `pods`, because only clients that create pods have a

@@ -33,10 +33,8 @@ final class ContentCopies {
     /// client's upload would sit idle while it waits for the answer.
     let offers: ReplicaPeers
     private(set) var view: ContentView
-    var refused = RefusedWrites()
+    var machine: StoreMachine
     var speeds: LinkSpeeds = LinkSpeeds()
-    /// The room of the other nodes, as they have last reported it.
-    var rooms: [NodeID: StoreRoom] = [:]
     let loop: EventLoop
     private let startedAt: MonotonicTime
     /// Recent advice by the key of its job. It examines all jobs, and writers repeat many times a second.
@@ -55,11 +53,16 @@ final class ContentCopies {
         }
         (peers, relays, offers) = (streams(), streams(), streams())
         startedAt = loop.now
+        machine = StoreMachine(node: node, name: name, now: loop.now)
         follow(view, key: key)
     }
 
     func follow(_ view: ContentView, key: ClusterKey) {
         self.view = view
+        // Reuse and the owners' shares need the owner of the data that was on the disk at the start.
+        for changed in machine.follow(view.storeView, now: loop.now) {
+            if let job = view.jobs.job(withKey: changed) { disk.note(owner: job.owner, of: changed) }
+        }
         let others: [ReplicaPeer] = view.peers.map { ReplicaPeer(id: $0.id, address: $0.address, isAlive: $0.isAlive) }
         for streams in [peers, relays, offers] { streams.follow(others, key: key) }
     }
@@ -82,6 +85,7 @@ final class ContentCopies {
     /// keep their order.
     func ranked(_ nodes: [NodeID], for job: Job) -> [[NodeID]] {
         let slow: Set<NodeID> = speeds.slowNodes(now: loop.now)
+        let rooms: [NodeID: StoreRoom] = machine.rooms(now: loop.now)
         let own: StoreRoom? = rooms.isEmpty ? nil : disk.room
         func isCrowded(_ id: NodeID) -> Bool { (id == node ? own : rooms[id])?.canSpare(0, for: job.owner) == false }
         let ranks: [Int: [NodeID]] = Dictionary(grouping: nodes.filter { view.stores[$0] != .worker }) { id in
@@ -114,7 +118,7 @@ final class ContentCopies {
             let isQuestion: Bool = size == 0 && view.level >= FeatureLevel.clusterRoom
             let shortages: [StorageShares.Shortage] = disk.shortages(
                 of: size, owner: request.owner, as: request.contentClass)
-            if let shortage = shortages.first(where: { !isQuestion || !view.jobs.canFree($0, on: node) }) {
+            if let shortage = shortages.first(where: { !isQuestion || !machine.canFree($0) }) {
                 throw refusal(for: shortage, of: request.contentClass)
             }
             guard !request.bytes.isEmpty else { return [0] }
@@ -140,7 +144,9 @@ final class ContentCopies {
         case .locate: return await disk.has(try request.digests(), key: request.key).map { $0 ? 1 : 0 }
         case .makeRoom:
             let job: ScatterJob? = view.isCurrent ? view.jobs.job(withKey: request.key) : nil
-            guard refused.note(request, of: job, now: loop.now), let job,
+            let write = StoreRoom.WaitingWrite(
+                key: request.key, owner: request.owner, size: request.blob.size, percent: request.contentClass.percent)
+            guard machine.refused.note(write, of: job, now: loop.now), let job,
                 let why = disk.lastingRefusal(
                     of: request.blob.size, for: job, sources: view.jobs.sourceBytes(of: job, on: node))
             else { return [] }
@@ -228,7 +234,7 @@ final class ContentCopies {
             let wish = ContentRequest(.makeRoom, Blob(digest: digest, size: blob.size, holders: []), as: contentClass)
             if holders.isEmpty, !isRepair, view.level >= FeatureLevel.contentSharing {
                 try await announce(wish, to: full.map(\.node), copies: copies, for: job)
-            } else if deservesRoom(job) {
+            } else if machine.deservesRoom(job.key) {
                 for (id, _) in full { await askForRoom(wish, on: id, owner: job.owner) }
             }
             let silent: [NodeID] = placed.failed.filter { $0.error.code != .tooLarge }.map(\.node)
@@ -274,11 +280,6 @@ final class ContentCopies {
             text += "; \(unknown) MiB of deleted jobs go within \(ContentDisk.timeout)"
         }
         return CoterieError(.tooLarge, text).caused(by: shortage.cause)
-    }
-
-    /// Whether other results may go for a further copy of this job's data.
-    func deservesRoom(_ job: Job) -> Bool {
-        view.level >= FeatureLevel.clusterRoom && view.jobs.job(withKey: job.key).map(view.jobs.isUsedUp) == false
     }
 
     /// Asks for room for a further copy. The request names no job, because a missing copy must not make one fail.
@@ -358,7 +359,7 @@ final class ContentCopies {
         // For an ended job, it is declared lost after a grace period from this node's start.
         let absentHolders: Set<NodeID> = holders.subtracting(view.peers.map(\.id) + [node])
         let mayJoin: Bool = view.awaitedNodes > 0 || !absentHolders.isEmpty && blobs.contains { $0.holders.count > 1 }
-        if mayJoin && loop.now - startedAt < ContentController.grace
+        if mayJoin && loop.now - startedAt < StoreTiming().grace
             || view.awaitedNodes > 0 && !record.state.isTerminal
         {
             throw unreachable

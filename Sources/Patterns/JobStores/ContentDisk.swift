@@ -36,6 +36,8 @@ final class ContentDisk {
     private let loop: EventLoop
     private let directory: String
     private var files: [UInt64: [String: File]] = [:]
+    /// The jobs that have a file, by its name.
+    private var jobsByName: [String: Set<UInt64>] = [:]
     /// The disk usage, including writes in progress.
     private var usage: DiskUsage = DiskUsage()
     private var owners: [UInt64: String] { usage.owners }
@@ -115,13 +117,6 @@ final class ContentDisk {
             + (sources > 0 ? ", and the job's sources take \(sources >> 20)" : "")
     }
 
-    /// The requests that ask the cluster to delete unneeded data from this node, so that writes do not have to wait for
-    /// space.
-    /// - Parameter percent: the part of each limit that may stay in use.
-    func wishes(of node: NodeID, above percent: Int) -> [ScatterJobCommand.Reclaim] {
-        room.surpluses(above: percent).map { ScatterJobCommand.Reclaim(node: node, bytes: $0.bytes, owner: $0.owner) }
-    }
-
     // MARK: - Giving up copies
 
     /// Makes a file old, so that it can go as soon as the record no longer lists it here. A later write renews it.
@@ -136,15 +131,14 @@ final class ContentDisk {
 
     /// Removes an old file if `isReplaced` finds enough other copies. Meanwhile the node confirms this copy to nobody,
     /// so two nodes never remove theirs in reliance on each other.
-    func giveUp(_ digest: ContentDigest, key: UInt64, if isReplaced: () async -> Bool) async -> Bool {
+    func giveUp(_ digest: ContentDigest, key: UInt64, if isReplaced: () async -> Bool) async {
         let name: String = digest.digits
         files[key]?[name]?.isLeaving = true
         guard await isReplaced(), let file = files[key]?[name], file.isLeaving, file.oldAt <= loop.now else {
             files[key]?[name]?.isLeaving = false
-            return false
+            return
         }
         await remove([name], key: key)
-        return true
     }
 
     // MARK: - Files
@@ -289,12 +283,15 @@ final class ContentDisk {
         touched.insert(key)
         if blob.jobs.isEmpty { usage.add(blob.size, to: key) }
         blob.jobs.append(key)
+        jobsByName[blob.name, default: []].insert(key)
         files[key, default: [:]][blob.name] = File(blob: blob, oldAt: oldAt)
     }
 
     private func forget(_ name: String, _ key: UInt64) {
         guard let blob = files[key]?.removeValue(forKey: name)?.blob, let charged = blob.jobs.first else { return }
         touched.insert(key)
+        jobsByName[name]?.remove(key)
+        if jobsByName[name]?.isEmpty == true { jobsByName[name] = nil }
         usage.add(-blob.size, to: charged)
         blob.jobs.removeAll { $0 == key }
         if let next = blob.jobs.first { usage.add(blob.size, to: next) } else { index.remove(blob) }
@@ -306,7 +303,7 @@ final class ContentDisk {
     /// node has no undamaged copy.
     func adopt(_ digest: ContentDigest, key: UInt64, owner: String, pieces: [ContentPiece]) async -> Int? {
         let name: String = digest.digits
-        let other: UInt64? = files.first { $0.value[name] != nil && owners[$0.key] == owner }?.key
+        let other: UInt64? = jobsByName[name]?.first { owners[$0] == owner }
         guard let source = files[key]?[name] == nil ? other : key, let blob = files[source]?[name]?.blob,
             await read(digest, key: source, staysCached: true) != nil
         else { return nil }

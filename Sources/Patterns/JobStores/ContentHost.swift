@@ -45,10 +45,7 @@ package final class ContentHost {
     package func follow(_ view: ContentView, key: ClusterKey, isRevoked: (CredentialID) -> Bool = { _ in false }) {
         let revoked: Set<CredentialID> = users.filter(isRevoked)
         users.subtract(revoked)
-        thread.post {
-            $0.copies.follow(view, key: key)
-            $0.controller.notice(view.jobs)
-        }
+        thread.post { $0.copies.follow(view, key: key) }
         thread.closeStreams { (session: JobDataStore.Session) in
             if case .credential(let credential) = session.authority, revoked.contains(credential) { return true }
             return session.job.map { view.jobs[$0.id]?.key != $0.key } ?? false

@@ -38,6 +38,7 @@ final class ResultCache {
     private static let streamParts: Int = 4
     /// The most keys and labels of an earlier job in one answer.
     private static let earlierKeyLimit: Int = 4_096
+    private static let recentHolders: Int = 4
 
     private let copies: ContentCopies
     private var indexes: [String: CacheIndex] = [:]
@@ -70,23 +71,34 @@ final class ResultCache {
             }
             return await earlierKeys(of: job, from: first)
         }
-        let peers: [ScatterJob] = copies.view.jobs.cachePeers(of: job, context: request.context)
+        let jobs: ScatterJobMachine = copies.view.jobs
+        let candidates: [CachedJob] = jobs.cacheCandidates(for: job, context: request.context)
         let keys: [CacheKey] = request.shards.map(\.key)
         var answer = CacheAnswer()
         guard !job.spec.refresh else {
+            let peers: [ScatterJob] = jobs.cachePeers(of: job, context: request.context, among: candidates)
             answer.superseded = await index(of: job.owner, reading: peers).superseded(by: keys, among: peers)
             return answer
         }
-        // Index only the newest job at first, because a rerun usually needs no older keys.
-        var places: [[CacheIndex.Place]] = await index(of: job.owner, reading: peers.suffix(1)).places(
-            of: keys, among: peers)
         let refers: Bool =
             copies.view.level >= FeatureLevel.cacheReferences
             && (job.inputEnded || job.referred.bytes < copies.disk.budget / ResultCache.streamParts)
-        var found: (hits: [Hit], count: Int) = await find(request.shards, at: places, among: peers, refers: refers)
-        if found.hits.count < found.count, indexes[job.owner]?.missing(of: peers).isEmpty == false {
-            places = await index(of: job.owner, reading: peers).places(of: keys, among: peers)
-            found = await find(request.shards, at: places, among: peers, refers: refers)
+        var peers: [ScatterJob] = []
+        func search(_ holders: [CachedJob]) async -> (hits: [Hit], count: Int) {
+            peers = jobs.cachePeers(of: job, context: request.context, among: holders)
+            let places: [[CacheIndex.Place]] = indexes[job.owner, default: CacheIndex()].places(of: keys, among: peers)
+            return await find(request.shards, at: places, among: peers, refers: refers)
+        }
+        // Index only the newest job at first, and try only the newest holders, because a rerun usually needs no others.
+        let recent: [CachedJob] = await index(of: job.owner, reading: candidates.suffix(1), in: jobs)
+            .holders(of: keys, among: candidates).suffix(ResultCache.recentHolders)
+        var found: (hits: [Hit], count: Int) = await search(recent)
+        if found.hits.count < found.count {
+            let hit: Set<Int> = Set(found.hits.map(\.reference.head.shard))
+            let older: [CachedJob] = await index(of: job.owner, reading: candidates, in: jobs)
+                .holders(of: request.shards.filter { !hit.contains($0.number) }.map(\.key), among: candidates)
+            let all: Set<UInt64> = Set((recent + older).map(\.key))
+            if !older.isEmpty { found = await search(candidates.filter { all.contains($0.key) }) }
         }
         answer.count = found.count
         if refers {
@@ -105,8 +117,14 @@ final class ResultCache {
     /// shard without a usable result there is left out, because only the result has the label.
     private func earlierKeys(of job: ScatterJob, from first: Int) async -> CacheAnswer {
         var answer = CacheAnswer()
-        for peer in copies.view.jobs.cachePeers(of: job, context: nil).reversed() where job.hasContext(of: peer) {
-            guard let context = peer.cacheKeys.last?.context else { continue }
+        let (jobs, own): (ScatterJobMachine, CachedJob) = (copies.view.jobs, CachedJob(job))
+        var hasContext: Bool = false
+        for other in jobs.cacheCandidates(for: job, context: nil).reversed()
+        where other.files == own.files && (!hasContext || own.firstInput != nil && other.firstInput == own.firstInput) {
+            guard let peer = jobs.cachePeers(of: job, context: nil, among: [other]).first, job.hasContext(of: peer),
+                let context = peer.cacheKeys.last?.context
+            else { continue }
+            hasContext = true
             answer.context = context
             let end: Int = min(job.equalShardCount(with: peer), peer.done.end)
             guard first < end else { continue }
@@ -153,7 +171,16 @@ final class ResultCache {
             else { continue }
             indexes[owner, default: CacheIndex()].add(keys, from: blob, of: peers[peer].key)
         }
+        indexes[owner]?.noteComplete(peers)
         return indexes[owner] ?? CacheIndex()
+    }
+
+    private func index(of owner: String, reading candidates: [CachedJob], in jobs: ScatterJobMachine) async
+        -> CacheIndex
+    {
+        if indexes[owner]?.isFull ?? true { indexes[owner] = CacheIndex() }
+        let unread: [CachedJob] = indexes[owner]?.unread(among: candidates) ?? []
+        return await index(of: owner, reading: unread.compactMap { jobs.job(withKey: $0.key) })
     }
 
     /// Looks up shards in order until the answer reaches its blob or byte limit. `count` is the number of shards looked

@@ -150,7 +150,7 @@ final class Watches {
         case .pods, .pod, .workloads, .workload, .workloadHistory, .volumeClaims, .volumeClaim:
             startDocument(id, query, [.pods], authority)
         case .services, .service: startDocument(id, query, [.pods, .elections, .members], authority)
-        case .gathers, .gather: startDocument(id, query, [.gathers], authority)
+        case .gathers, .selectedGathers, .gather: startDocument(id, query, [.gathers], authority)
         case .scatterRevision, .scatterRecord: startDocument(id, query, [.scatterRecords], authority)
         case .elections, .election: startDocument(id, query, [.elections], authority)
         case .queues, .localQueues, .queue, .queueSettings, .queueJobs, .nextJob:

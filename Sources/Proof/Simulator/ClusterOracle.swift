@@ -143,6 +143,9 @@ struct ClusterOracle {
         } else {
             host.core?.checkInvariants()
         }
+        for case .changed(let topics) in effects where !topics.isDisjoint(with: [.pods, .gathers]) {
+            host.core?.checkIndexes()
+        }
         guard now.hasRaft else { return }
         if now.term < host.lastTerm {
             throw Violation("node \(host.index): its term goes back from \(host.lastTerm) to \(now.term)")

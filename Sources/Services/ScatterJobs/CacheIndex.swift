@@ -63,6 +63,10 @@ public struct CacheIndex: Sendable {
     private static let placeLimit: Int = 2
 
     private var lists: [List: Int32] = [:]
+    /// The job of each list, by the list's number.
+    private var jobOfList: [UInt64] = []
+    /// The ``CachedJob/lastKeys`` of the jobs whose keys have all been read.
+    private var complete: [UInt64: Int] = [:]
     private var entries: [Entry] = []
     private var latest: [CacheKey: Int32] = [:]
 
@@ -74,7 +78,9 @@ public struct CacheIndex: Sendable {
     }
     /// Whether the index must be rebuilt from scratch. That is the only way to shrink it, because entries are never
     /// removed.
-    public var isFull: Bool { entries.count > 2 * CacheIndex.keyLimit }
+    public var isFull: Bool {
+        entries.count > 2 * CacheIndex.keyLimit || complete.count > 4 * ScatterJobMachine.jobLimit
+    }
 
     /// Encodes a blob of keys. `run` (the job's number of retries) and `firstShard` are included so that no two blobs
     /// of a job are equal.
@@ -122,10 +128,40 @@ public struct CacheIndex: Sendable {
         guard lists[list] == nil else { return }
         let number = Int32(lists.count)
         lists[list] = number
+        jobOfList.append(job)
         for (shard, key) in keys {
             let previous: Int32 = latest.updateValue(Int32(entries.count), forKey: key) ?? -1
             entries.append(Entry(list: number, shard: Int32(shard), previous: previous))
         }
+    }
+
+    /// Remembers the peers that have no missing blob, so that ``unread(among:)`` passes them over.
+    public mutating func noteComplete(_ peers: [ScatterJob]) {
+        for peer in peers where missing(of: [peer]).isEmpty {
+            complete[peer.key] = peer.cacheKeys.last?.blob.digest.hashValue
+        }
+    }
+
+    /// The candidates whose keys the index may lack. Both lists have the oldest first.
+    public func unread(among candidates: [CachedJob]) -> [CachedJob] {
+        var unread: [CachedJob] = []
+        var keys: Int = 0
+        for job in candidates.reversed() where keys < CacheIndex.keyLimit {
+            keys += job.runnableCount
+            if complete[job.key] != job.lastKeys { unread.append(job) }
+        }
+        return unread.reversed()
+    }
+
+    /// The candidates that had a shard with one of the keys, in their order.
+    public func holders(of keys: [CacheKey], among candidates: [CachedJob]) -> [CachedJob] {
+        let numbers: [Int] = Array(jobOfList.indices)
+        var isHit: [Bool] = Array(repeating: false, count: numbers.count)
+        for key in keys { visit(key, owners: numbers) { list, _ in isHit[list] = true } }
+        let jobs: Set<UInt64> = Set(numbers.filter { isHit[$0] }.map { jobOfList[$0] })
+        // Usually one job has the keys, and the range spares the others a hash.
+        guard let low = jobs.min(), let high = jobs.max() else { return [] }
+        return candidates.filter { low <= $0.key && $0.key <= high && jobs.contains($0.key) }
     }
 
     /// For each indexed blob of keys, the position in `peers` of the job that it belongs to. The value is -1 if no peer

@@ -8,9 +8,11 @@ import Wire
 public enum DataTier: CaseIterable, Comparable, Sendable {
     /// Input and files that no shard needs any more, and what is left of a result that is no longer whole.
     case spent
-    /// Results that were read, or that the later stages of a pipeline have used.
+    /// The results of an intermediate job that were read, or that the later stages of its pipeline have used.
+    case intermediate
+    /// Other results that were read.
     case result
-    /// Such results of a job with an explicit `keep`.
+    /// Either kind, of a job with an explicit `keep`.
     case keptResult
 }
 
@@ -39,11 +41,14 @@ public struct JobRetention: TaggedRecord, Sendable {
 }
 
 extension ScatterJob {
+    private static let defaultKeep: TimeSpan = ScatterGatherSpec.absent.keep
+
     var lastUse: UInt64 { state.isTerminal ? max(endedAt, retention.usedAt) : .max }
 
     /// A job of an earlier release shows an explicit `keep` only by its value.
     var resultTier: DataTier {
-        retention.hasExplicitKeep || spec.keep != ScatterGatherSpec.absent.keep ? .keptResult : .result
+        if retention.hasExplicitKeep || spec.keep != ScatterJob.defaultKeep { return .keptResult }
+        return spec.intermediate ? .intermediate : .result
     }
 
     /// The size of one copy of the job's data, including what it shares with other jobs.
@@ -57,10 +62,11 @@ extension ScatterJob {
 
 extension ScatterJobMachine {
     /// Whether a client has read the whole result, or the job is intermediate and its pipeline is done with it.
-    public func isUsedUp(_ job: ScatterJob) -> Bool {
+    public func isUsedUp(_ job: ScatterJob) -> Bool { isUsedUp(summary: JobSummary(job)) }
+
+    func isUsedUp(summary job: JobSummary) -> Bool {
         job.isCollected
-            || job.retention.hasFinalStage
-                && (table.consumers[job.key] ?? []).allSatisfy { table[$0]?.state == .succeeded }
+            || job.hasFinalStage && (table.consumers[job.key] ?? []).allSatisfy { table.state(of: $0) == .succeeded }
     }
 
     /// The job's blobs that may be removed, up to this tier.

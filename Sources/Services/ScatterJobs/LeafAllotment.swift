@@ -18,7 +18,7 @@ public struct LeafLimit: Hashable, Sendable {
     public init(count: Int, endsTurn: Bool) { (self.count, self.endsTurn) = (count, endsTurn) }
 }
 
-public struct LeafAllotment {
+public struct LeafAllotment: Sendable {
     struct Share {
         /// Whether the pod limits allow the job to have pods.
         var isAdmitted = false

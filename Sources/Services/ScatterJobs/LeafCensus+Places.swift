@@ -51,6 +51,7 @@ extension LeafCensus {
 
     /// The uids of the job's leaves on unfit nodes, except those that run a shard.
     func unfitLeaves(of job: Job) -> [UInt64] {
+        guard !job.unfit.isEmpty else { return [] }
         let unfit: Set<NodeID?> = Set(job.unfit.map { nodes[$0].view.id })
         let names: Set<String?> = Set(job.unfit.map { nodes[$0].view.name })
         return job.leaves.filter { unfit.contains($0.node) || names.contains($0.spec.nodeName) }

@@ -7,7 +7,7 @@ import Model
 import Scheduling
 
 /// Nodes are identified by their index in `nodes`.
-public struct LeafCensus {
+public struct LeafCensus: Sendable {
     /// The leaves of one job on one node.
     struct Presence {
         /// The number of leaves that run or are about to run.
@@ -72,7 +72,7 @@ public struct LeafCensus {
     /// Shards that need fewer slots may run meanwhile.
     private(set) var stalled: [Int]
     private let machine: ScatterJobMachine
-    /// The pods that the scheduler could not place, apart from leaves that share slots.
+    /// The pods that the scheduler could not place, apart from leaves that share slots. One may stand for many.
     private(set) var unplaced: [PodSpec] = []
 
     public init(_ machine: ScatterJobMachine, _ scheduling: SchedulingMachine, nodes: [ScatterNode]) {
@@ -106,7 +106,8 @@ public struct LeafCensus {
             jobs[job].unfit = Set(unfit.compactMap { byName[$0.node] })
             jobs[job].avoided = jobs[job].unfit
         }
-        let pods: [PodRecord] = scheduling.pods
+        let pods: [PodRecord] = scheduling.unparkedPods
+        unplaced = scheduling.parkedSpecs
         for pod in pods where !pod.isUnbound { count(pod, boundTo: pod.node.flatMap { byID[$0] }, scheduling) }
         for pod in pods where pod.isUnbound { count(unbound: pod, naming: pod.spec.nodeName.flatMap { byName[$0] }) }
         let sharing: [Int] = jobs.indices.filter { jobs[$0].sharesSlots }
@@ -169,7 +170,7 @@ public struct LeafCensus {
         let queued: UInt64 =
             own.map { $0.working > 0 ? .max : $0.placeholder?.createdMilliseconds ?? .max }.max() ?? .max
         guard queued < .max else { return queued }
-        return machine.table.compactMap { $0.owner == owner ? $0.endedAt : nil }.reduce(queued, max)
+        return machine.table.summaries(of: owner) { $0.endedAt }.reduce(queued, max)
     }
 
     /// How many shards of the job could run at a time if it had the cluster to itself.

@@ -27,7 +27,7 @@ public struct CacheKeys: TaggedRecord, Sendable {
 
 /// The options and the leaf pod that all shards of a job have in common. Jobs share results only if their recipes are
 /// equal.
-struct CacheRecipe: Equatable {
+struct CacheRecipe: Hashable {
     private var spec: ScatterGatherSpec
     private var pod: PodSpec
 

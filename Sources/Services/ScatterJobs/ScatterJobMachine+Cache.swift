@@ -27,20 +27,27 @@ public struct SupersededResults: TaggedRecord, Sendable {
 }
 
 extension ScatterJobMachine {
-    /// The owner's other jobs with the cache and this leaf command, oldest first.
-    private func relatives(of job: ScatterJob) -> [ScatterJob] {
-        jobs { $0.spec.cache && $0.key != job.key && $0.owner == job.owner && $0.spec.leaf == job.spec.leaf }
+    /// A cheap superset of ``cachePeers(of:context:among:)``, oldest first.
+    public func cacheCandidates(for job: ScatterJob, context: ContentDigest?) -> [CachedJob] {
+        let own = CachedJob(job)
+        let hash: Int? = context?.hashValue
+        return table.recipes.family(of: job).filter {
+            $0.recipe == own.recipe && $0.key != own.key && (hash == nil || $0.context ?? hash == hash)
+        }
     }
 
     /// The jobs that can share results with this job, because they have the same recipe (options and leaf pod) and
     /// context, oldest first.
     /// - Parameter context: the hash of the shipped files and the header; nil if it is not known. A job that has no
     ///   keys yet matches any context.
-    public func cachePeers(of job: ScatterJob, context: ContentDigest?) -> [ScatterJob] {
+    public func cachePeers(of job: ScatterJob, context: ContentDigest?, among candidates: [CachedJob]? = nil)
+        -> [ScatterJob]
+    {
         // A job without an image reuses nothing yet, but with `refresh` it may come to replace the results of any image.
         let inAnyImage: Bool = job.spec.refresh && job.awaitsImage
         guard let recipe = CacheRecipe(of: job, inAnyImage: inAnyImage) else { return [] }
-        return relatives(of: job).filter { other in
+        let candidates: [CachedJob] = candidates ?? cacheCandidates(for: job, context: context)
+        return candidates.compactMap { self.job(withKey: $0.key) }.filter { other in
             (context == nil || other.cacheKeys.last?.context ?? context == context)
                 && CacheRecipe(of: other, inAnyImage: inAnyImage) == recipe
         }
@@ -49,7 +56,8 @@ extension ScatterJobMachine {
     /// The owner's latest earlier job that has the same leaf command and has looked up shards in the cache, and the
     /// options in which that job differs from this one.
     public func cachePredecessor(of job: ScatterJob) -> (job: ScatterJob, differences: [String])? {
-        guard let other = relatives(of: job).last(where: { $0.uid < job.uid && !$0.cacheKeys.isEmpty }),
+        guard let entry = table.recipes.family(of: job).last(where: { $0.uid < job.uid && $0.lastKeys != nil }),
+            let other = self.job(withKey: entry.key),
             let recipe = CacheRecipe(of: job), let earlier = CacheRecipe(of: other)
         else { return nil }
         return (other, recipe.differences(from: earlier))
@@ -59,7 +67,12 @@ extension ScatterJobMachine {
     mutating func supersede(_ found: [SupersededResults], by id: String) {
         guard let job = table[id], job.spec.refresh else { return }
         let compared: [UInt64: SupersededResults] = Dictionary(found.map { ($0.job, $0) }) { $1 }
-        for other in cachePeers(of: job, context: job.cacheKeys.last?.context) where other.epoch > 0 {
+        let context: ContentDigest? = job.cacheKeys.last?.context
+        let affected: [CachedJob] = cacheCandidates(for: job, context: context).filter { other in
+            guard other.hasEnded, let known = compared[other.key], known.run == other.run else { return true }
+            return !known.shards.isEmpty || known.endShard < other.runnableCount
+        }
+        for other in cachePeers(of: job, context: context, among: affected) where other.epoch > 0 {
             let known: SupersededResults = compared[other.key].flatMap { $0.run == other.run ? $0 : nil } ?? .absent
             var shards: ShardSet = known.shards
             // If the other job is still looking up shards, its root may be about to commit old results that it found in

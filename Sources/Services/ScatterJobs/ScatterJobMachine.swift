@@ -10,12 +10,11 @@ import Scheduling
 import Wire
 
 public struct ScatterJobMachine: Sendable {
-    public static let jobLimit = 10_000
-    /// When more than this number of jobs have had their whole result acknowledged, the oldest of them is removed.
-    static let collectedLimit = 1_000
     /// A job whose input is incomplete is cancelled when its client has been silent for this long.
     public static let clientTimeout = TimeSpan.seconds(60)
     static let rootFailureLimit = 5
+    /// How many of a snapshot's newest jobs count as changed, besides the running ones. Each costs an event.
+    private static let announcedJobs: Int = 200
 
     var table: JobTable = JobTable()
     /// The ids of the jobs that have not ended.
@@ -46,6 +45,13 @@ public struct ScatterJobMachine: Sendable {
     /// The keys (unique numbers) of the jobs that may have changed since `earlier` was copied, including added and
     /// removed jobs.
     public func changedKeys(since earlier: ScatterJobMachine) -> Set<UInt64> { table.changedKeys(since: earlier.table) }
+
+    /// The jobs that have changed, and their sources, because those may now be needed, or no longer.
+    func changedKeysWithSources(since earlier: ScatterJobMachine) -> Set<UInt64> {
+        let changed: Set<UInt64> = changedKeys(since: earlier)
+        return changed.union(
+            changed.flatMap { (job(withKey: $0) ?? earlier.job(withKey: $0))?.chain.sources.map(\.key) ?? [] })
+    }
 
     /// The jobs that changed since the last call, and whether each was created, ended, retried or removed.
     public mutating func takeChanged() -> [(id: String, isNewState: Bool)] {
@@ -125,7 +131,7 @@ public struct ScatterJobMachine: Sendable {
     public mutating func expire(now: UInt64, level: Int = .max) {
         guard let next = nextDeadline, next <= now else { return }
         nextDeadline = nil
-        for id in table.compactMap({ $0.deadline ?? .max <= now ? $0.id : nil }).sorted() {
+        for id in table.summaries({ $0.deadline ?? .max <= now ? table.id(ofKey: $0.key) : nil }).sorted() {
             if running.contains(id) {
                 let reason =
                     "the job's client was gone for \(ScatterJobMachine.clientTimeout) before it had sent all input"
@@ -138,7 +144,7 @@ public struct ScatterJobMachine: Sendable {
                 remove(id)
             }
         }
-        note(table.compactMap { $0.deadline }.min())
+        note(table.summaries { $0.deadline }.min())
     }
 
     private mutating func finish(_ id: String, _ end: JobEnd, now: UInt64) -> SchedulingResult {
@@ -182,24 +188,9 @@ public struct ScatterJobMachine: Sendable {
             return .refused(
                 .busy, "\(SchedulingLimits.runningGathers) gathers are running", hint: "wait, or cancel some")
         }
-        // Apply `collectedLimit` separately to jobs with and without the result cache, so that many uncached jobs do
-        // not displace cached results.
-        let isFull: Bool = table.count >= ScatterJobMachine.jobLimit
-        let collected = table.compactMap { job -> (endedAt: UInt64, id: String)? in
-            let isCounted: Bool =
-                job.isCollected && (isFull || job.spec.cache == definition.spec.cache) && !job.isDeleted
-            return isCounted ? (job.endedAt, job.id) : nil
-        }
-        if collected.count >= ScatterJobMachine.collectedLimit || isFull,
-            let oldest = collected.lazy.filter({ !definition.chain.sources.map(\.id).contains($0.id) }).min(by: <)
-        {
-            remove(oldest.id)
-        }
-        guard table.count < ScatterJobMachine.jobLimit else {
-            return .refused(
-                .busy, "\(ScatterJobMachine.jobLimit) scatter jobs are kept",
-                hint: "remove some: coterie gather delete ID")
-        }
+        let refusal: SchedulingResult? =
+            level >= FeatureLevel.jobPlaces ? makePlace(for: definition, now: now) : makeLegacyPlace(for: definition)
+        if let refusal { return refusal }
         var job = ScatterJob(id: id, spec: definition.spec)
         (job.key, job.owner, job.client) = (
             definition.key, definition.owner, definition.client.clipped(Limits.nameBytes)
@@ -261,17 +252,20 @@ public struct ScatterJobMachine: Sendable {
     public func encode(into writer: inout ByteWriter) { jobs.write(to: &writer) }
 
     public init(decoding reader: inout ByteReader) throws(WireError) {
-        for var job in try [ScatterJob](reading: &reader) {
+        let all: [ScatterJob] = try [ScatterJob](reading: &reader)
+        for job in all.suffix(ScatterJobMachine.announcedJobs) { changed[job.id] = true }
+        for var job in all {
             job.derive()
             table.insert(job)
             if !job.state.isTerminal { running.insert(job.id) }
             note(job.deadline)
-            changed[job.id] = true
         }
+        for id in running { changed[id] = true }
     }
 
     /// Stops the program if the parts of the state disagree. Only tests and the simulator call it.
     package func checkInvariants() {
+        table.checkInvariants()
         precondition(running == Set(table.compactMap { $0.state.isTerminal ? nil : $0.id }))
         for job in jobs {
             precondition(!job.isDeleted || isNeeded(job), "a deleted job stays only while it is needed")

@@ -4,7 +4,7 @@ import Model
 import Scheduling
 
 /// A node as the plan sees it.
-public struct ScatterNode: Sendable {
+public struct ScatterNode: Equatable, Sendable {
     public var view: NodeView
     /// False once gossip has declared the node dead, or the node has left.
     public var isPresent: Bool
@@ -63,6 +63,7 @@ public struct ScatterPods: Sendable {
     private var directories: AbsentDirectories = AbsentDirectories()
     /// By the key of the job.
     private var growth: [UInt64: LeafGrowth] = [:]
+    private let censuses: CensusCache = CensusCache()
 
     public init() {}
 
@@ -92,8 +93,8 @@ public struct ScatterPods: Sendable {
         _ jobs: ScatterJobMachine, _ scheduling: SchedulingMachine, nodes: () -> [ScatterNode], now: MonotonicTime
     ) -> [Step] {
         var owned = Dictionary(uniqueKeysWithValues: jobs.running.map { ($0, [PodRecord]()) })
-        for pod in scheduling.pods {
-            if case .gather(let id) = pod.owner, scheduling.gather(id) == nil { owned[id, default: []].append(pod) }
+        for id in scheduling.gathersWithPods where scheduling.gather(id) == nil {
+            owned[id] = scheduling.pods(ownedBy: .gather(id))
         }
         proposed = proposed.filter { owned[$0.key] != nil && now - $0.value.at < ScatterPods.repetition }
         heldBack = []
@@ -102,7 +103,7 @@ public struct ScatterPods: Sendable {
         let earlierGrowth: [UInt64: LeafGrowth] = growth
         growth = [:]
         guard !owned.isEmpty else { return [] }
-        let allotment = LeafAllotment(LeafCensus(jobs, scheduling, nodes: nodes()))
+        let allotment = censuses.allotment(jobs, scheduling, nodes: nodes())
         let expired: Set<UInt64> = expiredRejections(owned.values.joined(), now: now)
         var steps: [Step] = []
         for (id, pods) in owned.sorted(by: { $0.key < $1.key }) {

@@ -25,7 +25,7 @@ public struct DepartingData: Sendable {
 
     /// - Parameter homes: the other nodes that are up and are not giving up their copies.
     public init(of node: NodeID, jobs: ScatterJobMachine, homes: Set<NodeID>, members: Int) {
-        for job in jobs.jobs {
+        let sole: [(UInt64, String)] = jobs.table.compactMap { job in
             let wanted: Int = max(1, min(ContentPlan.copies(of: job.spec, members: members), homes.count))
             let before: Int = soleBytes
             for blob in job.blobs where blob.holders.contains(node) {
@@ -34,7 +34,8 @@ public struct DepartingData: Sendable {
                 if elsewhere < wanted { bytes += max(1, blob.size) }
                 if elsewhere == 0 { soleBytes += max(1, blob.size) }
             }
-            if soleBytes > before { soleJobs.append(job.id) }
+            return soleBytes > before ? (job.uid, job.id) : nil
         }
+        soleJobs = sole.sorted(by: <).map(\.1)
     }
 }

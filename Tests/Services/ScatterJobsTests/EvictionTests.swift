@@ -102,6 +102,39 @@ extension Jobs {
         #expect(jobs.machine.jobs.map(\.storedBytes) == [0, 100, 0, 0])
     }
 
+    @Test func usedUpIntermediateResultsGoBeforeOlderOnes() {
+        var jobs = finished("scores")
+        jobs.submit("stage") { $0.intermediate = true }
+        jobs.finish("stage")
+        jobs.read("stage")
+        jobs.evict(upTo: .keptResult)
+        #expect(jobs.removed == ["stage"])
+    }
+
+    @Test func resultsStayUntilASilentPeerIsGivenUp() {
+        var view = StoreView()
+        (view.jobs, view.peers, view.isCurrent, view.level) = (
+            finished("read", "unread").machine, [node(2): true], true, 7
+        )
+        var store = StoreMachine(node: node(1), name: "n", now: .zero)
+        func released(after seconds: Int64) -> [String] {
+            var now = MonotonicTime.zero + .seconds(seconds)
+            store.follow(view, now: now)
+            _ = store.refused.note(.init(key: 0, owner: "", size: 100, percent: 60), of: nil, now: now)
+            _ = store.plan(room: room(used: 9_000), touched: [], now: now) { _ in [:] }
+            let hasBegun = store.beginRound(now: now)
+            #expect(hasBegun)
+            var ids: [String] = []
+            while let step = store.nextStep(room: room(used: 9_000), now: now) {
+                if case .wait(let end) = step { now = end }
+                if case .send(let commands) = step { ids += commands.map(\.id) }
+                store.checkInvariants()
+            }
+            return ids
+        }
+        #expect([0, 19, 21].map(released) == [[], [], ["read"]])
+    }
+
     @Test func onlyAWriteThatCanFitCostsResults() throws {
         func tiers(_ room: StoreRoom, _ sizes: Int...) -> [DataTier] {
             room.needs(for: sizes.map { .init(key: 0, owner: "", size: $0, percent: 60) }, of: ScatterJobMachine()).map(

@@ -103,7 +103,7 @@ struct EvictionRule {
         let unbound: [PodRecord] = pods.filter { !$0.deleting && !$0.isPinned && $0.owner != nil && $0.gather == nil }
             .map { PodRecord(spec: $0.spec, uid: $0.uid, owner: $0.owner) }
         // Leaves that share slots make room for a pod that waits.
-        let staying: [PodRecord] = view.scheduling.pods.filter {
+        let staying: [PodRecord] = view.scheduling.unparkedPods.filter {
             $0.node != node && $0.gather.flatMap { view.scatter[$0]?.spec.sharesSlots } != true
         }
         // Only ties between nodes are random, and here it does not matter which node would win.

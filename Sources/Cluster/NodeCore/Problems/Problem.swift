@@ -10,16 +10,16 @@ struct Problem: Sendable {
         case outOfMemory, crashLoop, failingRequests, failingProbe, cannotStart, podFailed, jobFailed, cannotShip
         case unsentLogs, cannotConvert, noMaster, cannotCampaign, notDelivering, losingInput, emptyService
         case outdatedImage
-        case scatterFailed, scatterWaiting, cannotWork, noWorkers, failingJobs, buriedJobs
+        case tooManyJobs, scatterFailed, scatterWaiting, cannotWork, noWorkers, failingJobs, buriedJobs
         case smallPackets, lossyLink, slowDisk, catchingUp, nodeRecovering
-        case throttled, partialAnswers, slowShard, slowJob, queueBehind, growingBacklog, skippedRuns
+        case throttled, partialAnswers, slowShard, slowJob, queueBehind, growingBacklog, skippedRuns, manyJobs
 
         /// Whether the kind is only a notice: the work is merely slow, which its owner may have intended.
         var isNotice: Bool {
             [
                 .smallPackets, .lossyLink, .slowDisk, .catchingUp, .nodeRecovering, .throttled, .partialAnswers,
                 .slowShard, .slowJob, .queueBehind,
-                .growingBacklog, .skippedRuns,
+                .growingBacklog, .skippedRuns, .manyJobs,
             ].contains(self)
         }
     }

@@ -5,18 +5,34 @@ import Scheduling
 
 extension ProblemList {
     var scatterProblems: [Problem] {
-        let jobs: [ScatterJob] = state.scatter.jobs { $0.state == .running || $0.state == .failed }
+        var filter = JobFilter()
+        filter.states = [.running, .failed]
+        let jobs: [ScatterJob] = state.scatter.jobs(matching: filter, now: time.log).compactMap { state.scatter[$0.id] }
         // Find the jobs that may be waiting: those that run no shard, or whose root reports that it waits. A job with
         // running shards is not listed merely because some of its leaf pods cannot be placed.
         let stalled: [ScatterJob] = jobs.filter {
             $0.state == .running && time.hasLasted(since: time.wall(ofLog: $0.startedAt))
                 && ($0.status.running == 0 || !$0.status.waiting.isEmpty)
         }
-        let pods: [PodOwner?: [PodRecord]] = Dictionary(
-            grouping: stalled.isEmpty ? [] : state.scheduling.pods, by: \.owner)
         return jobs.filter { $0.state == .failed }.map(failure)
-            + stalled.compactMap { wait(of: $0, pods: pods[.gather($0.id)] ?? []) }
-            + jobs.compactMap(slowShard)
+            + stalled.compactMap { wait(of: $0, pods: state.scheduling.pods(ownedBy: .gather($0.id))) }
+            + jobs.compactMap(slowShard) + fullTable
+    }
+
+    private var fullTable: [Problem] {
+        guard let pressure = state.scatter.pressure(now: time.log) else { return [] }
+        let owner: String = pressure.owner.isEmpty ? "the operator" : pressure.owner
+        return [
+            Problem(
+                kind: pressure.isRefused ? .tooManyJobs : .manyJobs, object: ("Gather", pressure.oldest),
+                source: .gather(pressure.oldest),
+                message:
+                    "the cluster keeps \(state.scatter.jobCount) scatter jobs, and \(owner) has \(pressure.records) of them",
+                lastError: pressure.isRefused
+                    ? "its new jobs are refused"
+                    : "from \(ScatterJobMachine.jobLimit) on, new jobs replace those that it has read, or its own are refused",
+                remedy: "as \(owner), delete older jobs or submit with a shorter --keep", command: pressure.command)
+        ]
     }
 
     /// The problem of a shard that runs far longer than the others. It comes from a notice of the job's root pod,

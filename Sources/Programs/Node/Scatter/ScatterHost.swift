@@ -180,9 +180,9 @@ extension Agent {
     /// that digest.
     func ownArchive(_ digest: String, of authority: Authority) -> ClientResponse {
         let owner: String = core.jobOwner(authority)
-        let job = core.scatterJobs.jobs { $0.archive(withDigest: digest) != nil && $0.owner == owner && !$0.isDeleted }
-            .last
-        return .success((["gather": JSONValue(job?.id)] as JSONValue).utf8)
+        let id = core.scatterJobs.jobs(of: owner, withArchive: digest).first { $0.archive(withDigest: digest) != nil }?
+            .id
+        return .success((["gather": JSONValue(id)] as JSONValue).utf8)
     }
 
     // MARK: - Pools
@@ -208,7 +208,7 @@ extension Agent {
         // List no members, because clients of a pool cannot use the node's own address.
         case .query(.members): return .success((["members": []] as JSONValue).utf8)
         case .query(.gathers), .query(.gather), .query(.scatterRevision), .query(.scatterRecord), .query(.pods),
-            .query(.pod), .query(.status):
+            .query(.pod), .query(.status), .query(.selectedGathers), .query(.ownGathers), .query(.leaf):
             return nil
         case .command(let command):
             switch command {

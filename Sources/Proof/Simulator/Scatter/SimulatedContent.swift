@@ -1,7 +1,6 @@
 // Simulates the nodes' content stores, which keep the input and results of scatter jobs as files (blobs), with two
-// copies each. Each node has a storage budget, which the jobs' owners (credentials) share. This replaces `ContentDisk`,
-// `ContentCopies` and `ContentController`, but uses the real ``ContentPlan``, ``StorageShares`` and ``RoomPlan``. A
-// file is synced when it is written, so it survives crashes and power cuts.
+// copies each. Each node has a storage budget, which the jobs' owners (credentials) share. This replaces `ContentDisk` and
+// `ContentCopies`. A file is synced when it is written, so it survives crashes and power cuts.
 import Model
 import NodeCore
 import Protocol
@@ -22,15 +21,11 @@ final class SimulatedContent {
 
     /// The stored blobs, by the key of their job and then by file name.
     private(set) var files: [UInt64: [String: (size: Int, writtenAt: MonotonicTime)]] = [:]
-    /// For each job, the latest write that failed because too few nodes had room, and for which this node was full.
-    var refused: [UInt64: (write: RoomPlan.RefusedWrite, request: StoreRoom.WaitingWrite, at: MonotonicTime)] = [:]
-    /// The in-memory state of the content controller. `life` identifies the process run to which it belongs; a restart
-    /// resets the state.
-    var life = 0
-    var known: Set<UInt64> = []
-    var lastAlive: [NodeID: MonotonicTime] = [:]
+    private var touched: Set<UInt64> = []
+    /// When a write last failed because too few nodes had room, and this node was full.
+    var refusedAt: MonotonicTime?
+    var process: SimulatedStoreProcess?
     var search: ReclaimSearch = ReclaimSearch()
-    var evictionSearch: EvictionSearch = EvictionSearch()
     /// Other files fill the disk until this time.
     var fullUntil: MonotonicTime = .zero
     /// The names of the files that were handed over and not written since, by the key of their job.
@@ -39,10 +34,15 @@ final class SimulatedContent {
     var indexes: [String: CacheIndex] = [:]
 
     func has(_ blob: Blob, of key: UInt64) -> Bool { files[key]?[blob.digest.digits] != nil }
-    func wipe() { files = [:] }
+
+    func wipe() {
+        touched.formUnion(files.keys)
+        files = [:]
+    }
 
     func write(_ blob: Blob, of key: UInt64, now: MonotonicTime) {
         files[key, default: [:]][blob.digest.digits] = (blob.size, now)
+        touched.insert(key)
         handedOver[key]?.remove(blob.digest.digits)
     }
 
@@ -50,17 +50,36 @@ final class SimulatedContent {
         files.reduce(0) { $0 + (isCounted($1.key) ? $1.value.values.reduce(0) { $0 + $1.size } : 0) }
     }
 
-    func waitingWrites(now: MonotonicTime) -> [RoomPlan.RefusedWrite] {
-        refused.values.filter { now - $0.at < SimulatedContent.refusalLifetime }.map(\.write).sorted { $0.key < $1.key }
-    }
+    func takeTouched() -> Set<UInt64> { exchange(&touched, with: []) }
 
     func remove(_ names: [String], of key: UInt64) {
+        touched.insert(key)
         for name in names { files[key]?[name] = nil }
         if files[key]?.isEmpty == true { files[key] = nil }
     }
 }
 
 extension World {
+    /// With unequal disks, the first node has the usual budget divided by this number.
+    private static let smallDiskParts: Int = 4
+
+    func budget(of i: Int) -> Int {
+        settings.storageBudget / (settings.hasUnequalDisks && i == 0 ? World.smallDiskParts : 1)
+    }
+
+    private var hasBudgets: Bool { settings.isHealthy || !stragglersAreIn }
+
+    func room(of i: Int) -> StoreRoom {
+        let store: SimulatedContent = scatter.stores[i]
+        let byOwner: [(String, Int)] = ScatterScene.owners.map { owner in
+            (owner, store.bytes { scatter.ownerOfJob[$0] == owner })
+        }
+        return StoreRoom(
+            budget: hasBudgets ? budget(of: i) : 1 << 40, used: store.bytes { _ in true },
+            byOwner: Dictionary(uniqueKeysWithValues: byOwner),
+            headroom: now < store.fullUntil ? 0 : 1 << 40)
+    }
+
     func isWorking(_ i: Int) -> Bool { hosts[i].isUp && hosts[i].pausedUntil <= now }
     func canTalk(_ i: Int, _ j: Int) -> Bool { isWorking(i) && isWorking(j) && connects(i, j) && carriesData(i, j) }
 
@@ -84,7 +103,7 @@ extension World {
     /// budget is lifted once the faults are over. Faults leave unreferenced blobs behind until their job ends, and
     /// those could otherwise keep the job from finishing.
     func shortage(of size: Int, as contentClass: ContentClass, for key: UInt64, at i: Int) throws -> Int {
-        guard settings.isHealthy || !stragglersAreIn, let owner = scatter.ownerOfJob[key] else { return 0 }
+        guard hasBudgets, let owner = scatter.ownerOfJob[key] else { return 0 }
         let own: Int = scatter.stores[i].bytes { scatter.ownerOfJob[$0] == owner }
         let all: Int = scatter.stores[i].bytes { _ in true }
         let shortages: [StorageShares.Shortage] = room(of: i).shortages(
@@ -107,7 +126,9 @@ extension World {
     }
 
     /// Whether any write waits for disk space. Clients can free space by reading and acknowledging their results.
-    var isShortOfRoom: Bool { scatter.stores.contains { !$0.waitingWrites(now: now).isEmpty } }
+    var isShortOfRoom: Bool {
+        scatter.stores.contains { $0.refusedAt.map { now - $0 < SimulatedContent.refusalLifetime } ?? false }
+    }
 
     /// Stores a new blob on two nodes through node `i`. Nil if too few nodes are reachable and have room.
     func store(_ values: [Int: UInt64], size: Int, as contentClass: ContentClass, of job: ScatterJob, through i: Int)
@@ -142,10 +163,10 @@ extension World {
         let targets: [Int] = peers.filter { $0.shortage == 0 }.prefix(count).map(\.node)
         guard targets.count == count else {
             for (node, shortage) in peers where shortage > 0 {
-                let write: RoomPlan.RefusedWrite = .init(key: key, shortage: shortage, isNext: contentClass == .next)
                 let request = StoreRoom.WaitingWrite(
                     key: key, owner: scatter.ownerOfJob[key] ?? "", size: blob.size, percent: contentClass.percent)
-                scatter.stores[node].refused[key] = (write, request, now)
+                _ = scatter.stores[node].process?.machine.refused.note(request, of: nil, now: now)
+                scatter.stores[node].refusedAt = now
                 statistics.refusedWrites += 1
             }
             return nil
@@ -179,25 +200,13 @@ extension World {
         statistics.lostStores += 1
     }
 
-    /// Runs one round of a node's content controller: removes, fetches and repairs blobs, and reclaims space.
-    func keepContent(of i: Int) throws {
-        let host = hosts[i]
+    /// - Parameter keys: the jobs whose files are listed; nil for all.
+    func stored(at i: Int, of keys: Set<UInt64>?) -> [UInt64: [String: ContentPlan.Stored]] {
         let store = scatter.stores[i]
-        guard isWorking(i), !host.isCopy, !host.isFlushScheduled, let view = host.core?.contentView else { return }
-        if store.life != host.life {
-            store.life = host.life
-            store.known = []
-            store.lastAlive = [:]
-            store.indexes = [:]
-        }
-        for peer in view.peers where peer.isAlive || store.lastAlive[peer.id] == nil { store.lastAlive[peer.id] = now }
-        guard view.isCurrent, host.detachedSince == nil else { return }
-        view.jobs.checkInvariants()
-        let living = view.peers.map(\.id).filter { now - (store.lastAlive[$0] ?? now) < SimulatedContent.grace }
         // A real agent removes an unreferenced file only when it is old, which means ten minutes. That is longer than
         // all faults of a simulation last, so here files count as old only after the faults are over.
         let oldAge: TimeSpan = lasting.since == nil ? World.stragglers : SimulatedContent.oldAgeUnderLastingFaults
-        var stored = store.files.mapValues { files in
+        var stored = store.files.filter { keys?.contains($0.key) ?? true }.mapValues { files in
             files.mapValues {
                 ContentPlan.Stored(size: $0.size, isOld: stragglersAreIn && now - $0.writtenAt >= oldAge)
             }
@@ -205,21 +214,24 @@ extension World {
         for (key, names) in store.handedOver {
             for name in names { stored[key]?[name]?.isOld = true }
         }
-        let plan = ContentPlan(
-            node: host.id, jobs: view.jobs, stored: stored, known: store.known, living: Set(living + [host.id]),
-            leaving: Set(view.stores.filter { !$0.value.keepsCopies }.keys), members: view.members)
-        store.known = Set(view.jobs.jobs.map(\.key))
+        return stored
+    }
+
+    /// Removes, fetches and repairs blobs.
+    func carryOut(_ plan: ContentPlan, at i: Int, jobs: ScatterJobMachine) throws {
+        let store = scatter.stores[i]
         for (key, names) in plan.removals { try remove(names, of: key, at: i) }
         for (id, blob) in plan.fetches {
-            guard let key = view.jobs[id]?.key, canFetch(blob, of: key, through: i),
+            guard let key = jobs[id]?.key, canFetch(blob, of: key, through: i),
                 try shortage(of: blob.size, as: .next, for: key, at: i) == 0
             else { continue }
             store.write(blob, of: key, now: now)
             statistics.restoredCopies += 1
         }
-        for job in view.jobs.jobs {
-            // Copies that were given up return when the budgets are lifted.
-            let moved = try plan.repairs.filter { $0.job == job.id && (!$0.isOptional || stragglersAreIn) }.compactMap {
+        for job in jobs.jobs {
+            let moved = try plan.repairs.filter {
+                $0.job == job.id && store.process?.machine.isDue($0, of: job.owner, now: now) == true
+            }.compactMap {
                 repair in
                 try copy(
                     repair.blob, as: .next, of: job.key, from: i, count: repair.missing, besides: repair.holders,
@@ -230,27 +242,6 @@ extension World {
             statistics.movedCopies += moved.count
             if !moved.isEmpty { tell(i, ScatterJobCommand(job.id, key: job.key, .relocate(moved))) }
         }
-        if settings.hasUnequalDisks, view.level >= FeatureLevel.clusterRoom {
-            return try evict(at: i, after: plan, in: view)
-        }
-        var wish = ScatterJobCommand.Reclaim(node: host.id, bytes: 1 + Int(generator.next() % 500), owner: nil)
-        let waiting: [RoomPlan.RefusedWrite] = store.waitingWrites(now: now)
-        if !waiting.isEmpty {
-            if view.level >= FeatureLevel.retryProtection {
-                wish.streams = RoomPlan(node: host.id, jobs: view.jobs, refused: waiting).streams
-            }
-        } else if view.level >= FeatureLevel.retryProtection, chance(0.2) {
-            let refused: [RoomPlan.RefusedWrite] = view.jobs.jobs.filter { _ in chance(0.5) }.map {
-                RoomPlan.RefusedWrite(key: $0.key, shortage: 1, isNext: true)
-            }
-            wish.streams = RoomPlan(node: host.id, jobs: view.jobs, refused: refused).streams
-        }
-        guard !waiting.isEmpty || chance(0.3) else { return }
-        let isUseful: Bool = store.search.first(of: [wish], in: view.jobs, level: view.level) != nil
-        guard isUseful == view.jobs.canReclaim(wish, level: view.level) else {
-            throw Violation("node \(i) overlooks data that could be released")
-        }
-        if isUseful { tell(i, ScatterJobCommand("", key: 0, .reclaim(wish))) }
     }
 
     private func remove(_ names: [String], of key: UInt64, at i: Int) throws {

@@ -194,7 +194,7 @@ extension World {
             }
         case .readEpoch: readRecord(for: leaf) { $0.epochRead($1?.epoch) }
         case .readLeases:
-            readDocument(of: leaf.jobID, through: leaf.place.host) { world, document in
+            readDocument(of: leaf.jobID, leaf: leaf.pod, through: leaf.place.host) { world, document in
                 try world.change(leaf) { $0.leasesRead(document.flatMap(LeafLeases.init(inJob:)), now: $1) }
             }
         case .setUp(let job):

@@ -39,6 +39,11 @@ extension World {
             commit.superseded = index.superseded(by: root.keys.map(\.key), among: peers)
         } else if !isAnswered {
             let places: [[CacheIndex.Place]] = index.places(of: root.keys.map(\.key), among: peers)
+            let holders: [CachedJob] = index.holders(
+                of: root.keys.map(\.key), among: view.jobs.cacheCandidates(for: known, context: context))
+            guard places.joined().allSatisfy({ place in holders.contains { $0.key == peers[place.peer].key } }) else {
+                throw Violation("gather \(job.id): the index of the cache overlooks a result")
+            }
             let refers: Bool = view.level >= FeatureLevel.cacheReferences
             guard try reuse(places, among: peers, refers: refers, for: root, in: &commit) else { return nil }
         }

@@ -130,11 +130,16 @@ extension World {
 
     /// Reads a job's JSON description as a pod does, through its node. `then` is called once, with nil if there is no
     /// answer.
-    func readDocument(of id: String, through i: Int, then: @escaping (World, JSONValue?) throws -> Void) {
+    func readDocument(
+        of id: String, leaf: String? = nil, through i: Int, then: @escaping (World, JSONValue?) throws -> Void
+    ) {
         let read: UInt64 = scatter.nextRead
         scatter.nextRead += 1
         scatter.reads[read] = { [weak self] isReady in
-            let document: JSONValue? = isReady ? self?.hosts[i].core?.gatherDocument(id) : nil
+            let document: JSONValue? =
+                if !isReady { nil } else if let leaf { self?.hosts[i].core?.leafDocument(leaf, of: id) } else {
+                    self?.hosts[i].core?.gatherDocument(id)
+                }
             self?.onMachine(i, after: .microseconds(100)) { try then($0, document) }
         }
         onMachine(i, after: .microseconds(100)) { if $0.hosts[i].isUp { $0.feed(i, .localRead(read)) } }
