@@ -4,12 +4,14 @@ import Model
 import ScatterJobs
 
 struct LeafLease {
-    /// The pause between reads while the leaf has no lease.
-    static let retryInterval: TimeSpan = .milliseconds(20)
+    /// The pause after a read that gave no lease. Before the first lease it grows, because the reads of many leaves would
+    /// delay the reports that they wait for.
+    static let retryIntervals: ClosedRange<TimeSpan> = .milliseconds(20) ... .milliseconds(400)
 
     /// When the read that is under way was begun.
     private var askedAt: MonotonicTime?
     private var nextRead: MonotonicTime = .zero
+    private var firstPause: TimeSpan = LeafLease.retryIntervals.lowerBound
     private var granted: (at: MonotonicTime, length: TimeSpan, isMovable: Bool)?
 
     /// Whether to begin a read now.
@@ -23,7 +25,8 @@ struct LeafLease {
     mutating func read(_ leases: LeafLeases?, pod: String, node: String, now: MonotonicTime) {
         guard let began = askedAt.take() else { return }
         guard let leases, let own = leases.leaves[pod], own.node == node, own.isRenewed else {
-            return nextRead = now + LeafLease.retryInterval
+            nextRead = now + (granted == nil ? firstPause : LeafLease.retryIntervals.lowerBound)
+            return firstPause = min(firstPause * 3 / 2, LeafLease.retryIntervals.upperBound)
         }
         granted = (began, leases.length, own.isMovable)
         nextRead = began + leases.renewalInterval

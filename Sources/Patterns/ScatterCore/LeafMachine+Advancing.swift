@@ -45,7 +45,7 @@ extension LeafMachine {
         if slot.settle(&effects) { isAdvanceDue = true }
         if !waiting.isEmpty, !hasLease(now: now), !awaitsWake {
             awaitsWake = true
-            effects.append(.wake(at: now + LeafLease.retryInterval))
+            effects.append(.wake(at: now + LeafLease.retryIntervals.lowerBound))
         }
         if sendsAhead, intake == .open, hasWorkAtHand, window > 1, !awaitsWake {
             awaitsWake = true

@@ -38,6 +38,8 @@ public protocol GatherTransport: AnyObject {
     func record(_ lines: String, gather: String, then: @escaping (CoterieError?) -> Void)
     /// The job's document, as printed by `gather show`.
     func gather(_ id: String, then: @escaping (Result<JSONValue, CoterieError>) -> Void)
+    /// At least those members of the document that one leaf needs: the job's state, and the leaf's lease.
+    func leaf(_ pod: String, of id: String, then: @escaping (Result<JSONValue, CoterieError>) -> Void)
     /// Access to the record and the data of a job that the cluster stores (a replicated job).
     func backend(for id: String) -> any ScatterBackend
     /// Stops listening.
@@ -58,6 +60,11 @@ extension GatherTransport {
 
     func gather(_ id: String) async throws(CoterieError) -> JSONValue {
         try await withCheckedContinuation { continuation in gather(id) { continuation.resume(returning: $0) } }.get()
+    }
+
+    func leaf(_ pod: String, of id: String) async throws(CoterieError) -> JSONValue {
+        try await withCheckedContinuation { continuation in leaf(pod, of: id) { continuation.resume(returning: $0) } }
+            .get()
     }
 
     /// Reads where the job's pods are. `then` gets nil if the node does not answer.
@@ -143,6 +150,10 @@ public final class ClusterGatherTransport: GatherTransport {
 
     public func gather(_ id: String, then: @escaping (Result<JSONValue, CoterieError>) -> Void) {
         client.query(.gather(id)) { then($0) }
+    }
+
+    public func leaf(_ pod: String, of id: String, then: @escaping (Result<JSONValue, CoterieError>) -> Void) {
+        client.query(.leaf(pod, gather: id)) { then($0) }
     }
 
     public func close() {

@@ -154,6 +154,10 @@ final class GatherCluster {
             soon { then(nil) }
         }
 
+        func leaf(_ pod: String, of id: String, then: @escaping (Result<JSONValue, CoterieError>) -> Void) {
+            gather(id, then: then)
+        }
+
         func gather(_ id: String, then: @escaping (Result<JSONValue, CoterieError>) -> Void) {
             let cluster = self.cluster
             soon {

@@ -105,7 +105,7 @@ public final class GatherLeaf: SuppliedContainer {
                 change { $0.epochRead(epoch) }
             }
         case .readLeases:
-            transport.gather(options.gather) { [weak self, loop] answer in
+            transport.leaf(options.name, of: options.gather) { [weak self, loop] answer in
                 self?.change { $0.leasesRead((try? answer.get()).flatMap(LeafLeases.init(inJob:)), now: loop.now) }
             }
         case .addFile(let path, let isExecutable, let bytes, let isLast):
@@ -160,7 +160,7 @@ public final class GatherLeaf: SuppliedContainer {
                 if !machine.isStopped, outage.add(error, now: loop.now) {
                     report("leaf: cannot reach \(options.root): \(error.message); trying again")
                 }
-                let document = try? await transport.gather(options.gather)
+                let document = try? await transport.leaf(options.name, of: options.gather)
                 if document?["state"]?.stringValue.flatMap({ GatherState(rawValue: $0) })?.isTerminal == true {
                     return change { $0.stop(code: 0) }
                 }
