@@ -24,21 +24,6 @@ package struct GatherGroup: ParsableCommand {
     package init() {}
 }
 
-package struct GatherList: ParsableCommand {
-    package static let configuration = CommandConfiguration(
-        commandName: "list", abstract: "List jobs.", discussion: "coterie gather list --json")
-
-    @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
-
-    package init() {}
-
-    package func run() throws {
-        try Invocation.withClient { client in
-            Invocation.show(try await client.query(.gathers)) { GatherText.table($0.list("gathers")) }
-        }
-    }
-}
-
 package struct GatherShow: ParsableCommand {
     package static let configuration = CommandConfiguration(
         commandName: "show", abstract: "Show a job.", discussion: "coterie gather show 4f2a91c07e --json")
@@ -232,32 +217,6 @@ package struct GatherCancel: ParsableCommand {
             guard shards.isEmpty else { return try await GatherCancel.cancel(shards, of: id, ClusterAPI(client, loop)) }
             _ = try await client.schedule(.cancelGather(id: id))
             Invocation.show(["id": .string(id), "state": "cancelled"]) { _ in "\(id) is cancelled\n" }
-        }
-    }
-}
-
-package struct GatherDelete: ParsableCommand {
-    package static let configuration = CommandConfiguration(
-        commandName: "delete", abstract: "Remove jobs that have ended, with their input and results.",
-        discussion: "coterie gather delete 4f2a91c07e")
-    @Argument(help: "The ids of the jobs.") var ids: [String]
-    @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
-
-    package init() {}
-
-    package func run() throws {
-        let ids = ids
-        try Invocation.withClientAndLoop { client, loop in
-            var kept: JSONMembers = []
-            for id in ids {
-                let keepers: [String] = try await ClusterAPI(client, loop).forget(id)
-                kept.texts(id, keepers)
-                if !Invocation.options.json { writeOut("\(id) is deleted\(keepersNote(keepers))\n") }
-            }
-            guard Invocation.options.json else { return }
-            var members: JSONMembers = .pairs(["deleted": .strings(ids)])
-            members.object("keptFor", kept)
-            Invocation.print(.object(members))
         }
     }
 }

@@ -28,8 +28,27 @@ export async function ask(path, patience = 900) {
   return document;
 }
 
+const LISTED_JOBS = 200;
+const OLDER_STAGES = 30;
+
+/** The running and the newest jobs. The job that is open, and the stages of its pipeline, are added if they are older. */
+async function readGathers(patience) {
+  const list = await ask(`/v1/gathers?limit=${LISTED_JOBS}`, patience);
+  const open = location.hash.match(/^#\/gathers\/([a-z0-9][a-z0-9.-]*)$/)?.[1];
+  const wanted = new Set(open && list.total > list.gathers.length ? [open] : []);
+  const older = [];
+  for (const id of wanted) {
+    let gather = list.gathers.find(other => other.id === id);
+    if (!gather && older.length < OLDER_STAGES) older.push(gather = await ask(`/v1/gathers/${id}`, patience).catch(error => { if (!error.answered) throw error; }));
+    for (const source of gather?.sources ?? []) if (source.state !== 'deleted') wanted.add(source.id);
+    for (const consumer of gather?.consumers ?? []) wanted.add(consumer);
+  }
+  list.gathers.unshift(...older.filter(Boolean).sort((a, b) => (a.submittedAt ?? '').localeCompare(b.submittedAt ?? '') || (a.consumers?.includes(b.id) ? -1 : 0)));
+  return list;
+}
+
 async function read(name, patience) {
-  known[name] = await ask(`/v1/${name}`, patience);
+  known[name] = await (name === 'gathers' ? readGathers(patience) : ask(`/v1/${name}`, patience));
   known.at[name] = Date.now();
   tell(name);
 }

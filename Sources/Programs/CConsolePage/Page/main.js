@@ -200,6 +200,7 @@ function found(text) {
     ...(known.gathers?.gathers ?? []).map(gather => ['gathers', gather.id, `job, ${gather.state}: ${gather.leaf}`]), ...(known.pods?.items ?? []).map(pod => ['pods', pod.metadata.name, `pod on ${pod.spec.nodeName || 'no node'}`]),
     ...(known.elections?.elections ?? []).map(election => ['elections', election.name, 'election']),
   ];
+  if (known.gathers?.total > known.gathers?.gathers.length && !all.some(([, name]) => name === words)) all.push(['gathers', words, 'look for an older job with this id']);
   return all.filter(([, name, what]) => `${name} ${what}`.toLowerCase().includes(words)).sort((a, b) => b[1].toLowerCase().startsWith(words) - a[1].toLowerCase().startsWith(words)).slice(0, 12);
 }
 

@@ -129,7 +129,8 @@ final class TopSession {
         measure()
         let documents = TopDocuments(
             status: try await client.query(.status, deadline: .seconds(3)), members: try await client.query(.members),
-            metrics: try await client.query(.metrics), gathers: try await client.query(.gathers),
+            metrics: try await client.query(.metrics),
+            gathers: try await client.query(.selectedGathers(.init(limit: 200))),
             pods: try await client.query(.pods), usage: usage)
         statistics.update(documents, at: loop.now)
         guard let detail = screen.detail else { return }

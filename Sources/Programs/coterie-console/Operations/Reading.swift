@@ -1,4 +1,4 @@
-// The operations that show the state of the cluster. They ignore parameters that they cannot use.
+// The operations that show the state of the cluster. They ignore parameters that they do not know.
 import Protocol
 import Wire
 
@@ -64,7 +64,9 @@ extension Operation {
         document("services", "All Services") { _ in .services },
         document("services/{name}", "A Service") { .service($0.name) },
         document("traffic", "The last minute of all standing services", .traffic) { _ in .traffic(isLocal: false) },
-        document("gathers", "All scatter jobs") { _ in .gathers },
+        get("/v1/gathers", "The scatter jobs", parameters: Call.filterParameters) {
+            $0.console.document($0.exchange, try $0.gatherList())
+        },
         get("/v1/gathers/{id}", "A scatter job", .json(.job), access: .readersOrNode) { call in
             call.console.document(call.exchange, .gather(call.name), amend: call.caller.markingOwn)
         },
@@ -100,6 +102,14 @@ extension Operation {
 }
 
 extension Call {
+    fileprivate static let filterParameters: [String] = ["state", "olderThan", "limit"]
+
+    fileprivate func gatherList() throws -> Query {
+        var values: [String: String] = [:]
+        for name in Call.filterParameters { values[name] = exchange.request.parameter(name).map(percentDecoded) }
+        return Query(gathers: try .init(parameters: values))
+    }
+
     /// The query for a queue's jobs. The URL path after `/v1/` is also the query's path, so `Query` checks the state
     /// and the limit.
     fileprivate func jobList() throws -> Query {
