@@ -46,6 +46,7 @@ AREAS = {
         "python": Step("scripts/check python", 30),
         "engine": Step("scripts/bench engine", 30),
         "chains": Step("scripts/bench chains", 60),
+        "growth": Step("scripts/bench growth", 60),
     },
     "pods": {
         "shop": Step("scripts/check shop", 55),

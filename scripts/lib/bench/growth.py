@@ -1,0 +1,197 @@
+"""Measures what jobs cost on an old cluster and on large hosts. Needs root.
+
+Times are CPU times of the agents' threads, and shards sleep. Prints a table on stderr and one JSON object on stdout.
+"""
+
+import contextlib
+import http.client
+import json
+import os
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+from bench.costs import commits, peak_memory
+from bench.options import parse_with_previous, parser_with_parts
+from bench.report import Part, report
+from bench.rows import Limit, Row
+from checks.streams import longest_turn, metered
+from cluster import TIMEOUT, Client, Cluster, Failure, isolate_mounts, until
+from engine_gates.common import expect
+from stand_ins import add_accounts
+
+CACHED_JOBS, ENDED_JOBS, CORES, RUNNING_JOBS, WAITING_PODS = 5000, 30_000, 128, 200, 1000
+SAMPLES, IDLE_SECONDS, USER_ID = 50, 12, 4321
+SMALL_JOB = ("scatter", "--index", "1", "--leaf", "true")
+
+
+def milliseconds(cluster: Cluster, work: Callable[[], object], thread: str | None = None) -> float:
+    """What the work costs the agents' threads of this name; by default those that run Raft."""
+    tasks = [task for node in cluster.nodes for task in Path(f"/proc/{node.process.pid}/task").iterdir()
+             if ((task / "comm").read_text().strip() == thread if thread else task.name == str(node.process.pid))]
+
+    def total() -> int:
+        return sum(int((task / "schedstat").read_text().split()[0]) for task in tasks)
+
+    before = total()
+    work()
+    return (total() - before) / 1e6
+
+
+def call(cluster: Cluster, path: str, body: object = None) -> Any:
+    """Sends a request below /v1/gathers, with POST if it has a body."""
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", cluster.nodes[0].http_port, timeout=TIMEOUT)) as link:
+        link.request("GET" if body is None else "POST", "/v1/gathers" + path, None if body is None else json.dumps(body),
+                     {"Authorization": "Bearer " + cluster.key.read_text().strip(), "Content-Type": "application/json"})
+        answer = link.getresponse()
+        text = answer.read().decode()
+    if answer.status >= 300:
+        raise Failure(text)
+    return text if path.endswith("/output") else json.loads(text)
+
+
+def colleague(cluster: Cluster, *flags: str) -> Client:
+    cluster.client().run("credential", "create", "--role", "runner", "--file", "colleague.key", *flags)
+    node = cluster.nodes[0]
+    client = Client(cluster.programs, cluster.directory, node.address, node.inside())
+    client.environment["COTERIE_KEY_FILE"] = str(cluster.directory / "colleague.key")
+    return client
+
+
+def cached_jobs(programs: Path) -> Iterator[Row]:
+    """5,000 cached jobs on one node, twice."""
+    with Cluster(programs, 1, "--cores", "8", "--job-storage", "64MiB", http=True, tmpfs="4g") as cluster, ThreadPoolExecutor(4) as pool:
+        def sample(number: int, *, has_input: bool = True) -> bool:
+            """Returns whether the result came from the cache."""
+            shards = {"leaf": "cat", "input": f"{number}\n"} if has_input else {"leaf": f"echo {number}", "index": 1}
+            path = "/" + call(cluster, "", {"cache": True, **shards})["id"]
+            job = call(cluster, path + "/wait")
+            expect("the output", call(cluster, path + "/output"), f"{number}\n")
+            call(cluster, path + "/acknowledge", {"position": 0, "run": job["run"], "whole": True})
+            return bool(job.get("reused"))
+
+        def costs(first: int) -> tuple[float, float]:
+            numbers = range(first, first + SAMPLES)
+            roomy = milliseconds(cluster, lambda: [sample(number) for number in numbers], "content")
+            cluster.client().run("scatter", "--name", "filler", "--index", "42", "--leaf", "head -c 1M /dev/urandom", "--merge", "wc -c")
+            # Input would make the store remove results until it is below 60 % again.
+            sample(-first, has_input=False)
+            time.sleep(IDLE_SECONDS)
+            crowded = milliseconds(cluster, lambda: [sample(number, has_input=False) for number in numbers], "content")
+            cluster.client().run("gather", "delete", "filler")
+            time.sleep(3)
+            return roomy / SAMPLES, crowded / SAMPLES
+
+        list(pool.map(sample, range(100)))
+        young = costs(CACHED_JOBS)
+        list(pool.map(sample, range(100, CACHED_JOBS)))
+        for store, before, after in zip(("a roomy store", "a store above 60 %"), young, costs(2 * CACHED_JOBS), strict=True):
+            yield Row(f"{store}: ms for a job after 100", before)
+            yield Row(f"{store}: after {CACHED_JOBS} ÷ after 100", after / before, most=1.5)
+        yield Limit("jobs that the second run reuses", sum(pool.map(sample, range(CACHED_JOBS))), least=CACHED_JOBS)
+
+
+def full_table(programs: Path) -> Iterator[Row]:
+    """Another credential beside 30,000 jobs that are cancelled before they start, and so are never read."""
+    with metered(Cluster(programs, 1, http=True, tmpfs="4g")) as cluster, ThreadPoolExecutor(8) as pool:
+        def is_admitted(number: int) -> bool:
+            try:
+                call(cluster, "", {"name": f"old{number}", "leaf": "true", "index": 1})
+            except Failure as refusal:
+                if "jobs are kept" in str(refusal):
+                    return False
+                raise
+            call(cluster, f"/old{number}/cancel", {})
+            return True
+
+        owner, other = cluster.client(), colleague(cluster)
+        other.run("scatter", "--name", "thesis", "--keep", "90d", "--index", "1", "--leaf", "echo costly")
+        owner.run("cordon", "n0")
+        yield Limit("admitted jobs", sum(pool.map(is_admitted, range(ENDED_JOBS))), least=7 * 24 * 60)
+        owner.run("uncordon", "n0")
+        other.run(*SMALL_JOB)
+        yield Row("the agent's peak MiB", peak_memory(cluster.nodes[0].process.pid))
+        yield Row("the longest turn, ms", longest_turn(cluster))
+        cluster.kill(["n0"])
+        cluster.start(["n0"])
+        expect("the kept result", other.run("gather", "result", "thesis"), "costly\n")
+        yield Row("the longest turn of a restart, ms", longest_turn(cluster))
+        [advice] = [item["command"] for item in owner.json("status")["problems"]["items"] if item["kind"] == "tooManyJobs"]
+        yield Limit("jobs that the advised command deletes", len(owner.run(*advice.split()[1:], seconds=600).splitlines()), least=1000)
+        owner.run(*SMALL_JOB)
+
+
+def wide_job(programs: Path) -> Iterator[Row]:
+    """One shard on each core of three hosts with 128 cores."""
+    cluster = metered(Cluster(programs, 3, "--cores", str(CORES), hosts=True))
+    isolate_mounts()
+    add_accounts(cluster.directory, {"colleague": USER_ID})
+    (shared := cluster.directory / "shared").mkdir()
+    os.chown(shared, USER_ID, USER_ID)
+    cluster.flags += ["--shared-dir", str(shared)]
+    with cluster:
+        client, costs = colleague(cluster, "--account", "colleague"), []
+        client.directory = shared
+
+        def all_run() -> bool:
+            time.sleep(2)
+            return bool((job := client.ask("gather", "show", "wide")) and job["shards"]["running"] == 3 * CORES)
+
+        for title, flags in ("plain", []), ("--here", ["--here"]):
+            longest_turn(cluster)
+            client.run("scatter", "--detach", "--name", "wide", "--index", str(3 * CORES), *flags, "--leaf", "exec sleep 900")
+            until("all shards run", all_run, 300)
+            time.sleep(IDLE_SECONDS)
+            costs.append(milliseconds(cluster, lambda: time.sleep(IDLE_SECONDS)) / IDLE_SECONDS)
+            yield Row(f"{title}: ms a second", costs[-1])
+            client.run("gather", "cancel", "wide")
+            time.sleep(3)
+            until("the pods are gone", lambda: not client.json("get", "pods")["items"])
+            client.run("gather", "delete", "wide")
+            yield Row(f"{title}: the longest turn, ms", longest_turn(cluster), most=50)
+        yield Row("--here ÷ plain", costs[1] / costs[0], most=1.2)
+
+
+def many_jobs(programs: Path) -> Iterator[Row]:
+    """A job's status beside 200 running jobs, on one node."""
+    with Cluster(programs, 1, "--cores", str(2 * CORES), http=True) as cluster:
+        names, costs = list[str](), []
+        for count in 1, RUNNING_JOBS:
+            names.extend(call(cluster, "", {"leaf": "exec sleep 900", "index": 1})["id"] for _ in range(count - len(names)))
+            time.sleep(2 + count / 5)
+            costs.append(milliseconds(cluster, lambda: [call(cluster, "/" + names[turn % len(names)]) for turn in range(2000)]) / 2000)
+        yield Row("a status alone, ms", costs[0])
+        yield Row("beside the jobs ÷ alone", costs[1] / costs[0], most=2)
+        yield Row("an idle second beside them, ms", milliseconds(cluster, lambda: time.sleep(IDLE_SECONDS)) / IDLE_SECONDS)
+
+
+def waiting_pods(programs: Path) -> Iterator[Row]:
+    """A job of one shard beside 1,000 pods that fit nowhere, on three nodes."""
+    with Cluster(programs) as cluster:
+        client = cluster.client()
+
+        def cost() -> float:
+            time.sleep(3)
+            return milliseconds(cluster, lambda: [client.run(*SMALL_JOB) for _ in range(SAMPLES)]) / SAMPLES
+
+        client.run(*SMALL_JOB)
+        first, alone = commits(cluster), cost()
+        yield Row("commits for a job", (commits(cluster) - first) / SAMPLES, most=11)
+        yield Row("a job alone, ms", alone)
+        labels = {"app": "queued"}
+        pod = {"nodeSelector": {"disk": "fast"}, "containers": [{"name": "main", "image": "localhost/host", "command": ["sleep", "900"]}]}
+        client.attempt("apply", "-f", "-", stdin=json.dumps({
+            "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "queued"},
+            "spec": {"replicas": WAITING_PODS, "selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}}}))
+        until("all pods exist", lambda: len(client.json("get", "pods")["items"]) == WAITING_PODS)
+        yield Row("beside the pods ÷ alone", cost() / alone, most=2)
+
+
+PARTS: dict[str, Part] = {"cached-jobs": cached_jobs, "full-table": full_table, "wide-job": wide_job, "many-jobs": many_jobs, "waiting-pods": waiting_pods}
+
+
+def main() -> int:
+    options = parse_with_previous(parser_with_parts(__doc__, PARTS))
+    return report({name: PARTS[name] for name in options.parts}, options.binaries, options.previous)
