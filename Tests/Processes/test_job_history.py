@@ -43,6 +43,7 @@ def test_filters_select_jobs_and_delete_only_what_was_asked_for(new_cluster):
         assert listed("--older-than", "1h") == []
         answer = call(cluster, "?state=succeeded&limit=1")
         assert answer["total"] == 4 and [job["id"] for job in answer["gathers"]] == ["unread"]
+        assert [call(cluster, query)["total"] for query in ("?state=failed&state=running", "?older-than=1h")] == [2, 0]
         with pytest.raises(Failure, match="no job has the state"):
             call(cluster, "?state=done")
 

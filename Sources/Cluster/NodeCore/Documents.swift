@@ -379,7 +379,7 @@ extension NodeCore {
         let error = CoterieError(
             .notAllowed, "the credential \(credential)\(name) expired at \(end)",
             hint: record.claims.isEmpty
-                ? "ask for a new token" : "the owner renews it with: coterie credential renew \(credential)")
+                ? "ask for a new token" : "an admin renews it with: coterie credential renew \(credential)")
         return (error, true)
     }
 

@@ -106,7 +106,14 @@ extension Call {
 
     fileprivate func gatherList() throws -> Query {
         var values: [String: String] = [:]
-        for name in Call.filterParameters { values[name] = exchange.request.parameter(name).map(percentDecoded) }
+        for pair in (exchange.request.query ?? "").split(separator: "&") {
+            // A filter that is ignored would list too much, so the command line's spelling counts too.
+            let given: Substring = pair.prefix { $0 != "=" }
+            let name: String = given == "older-than" ? "olderThan" : String(given)
+            guard Call.filterParameters.contains(name) else { continue }
+            let value: String = percentDecoded(String(pair.dropFirst(given.count + 1)))
+            values[name] = values[name].map { $0 + "," + value } ?? value
+        }
         return Query(gathers: try .init(parameters: values))
     }
 
