@@ -24,7 +24,7 @@ extension ScatterJobMachine {
     private static let warningPercent: Int = 90
 
     /// Returns the refusal if there is no place.
-    mutating func makePlace(for new: ScatterJob, now: UInt64) -> SchedulingResult? {
+    mutating func makePlace(for new: ScatterJob) -> SchedulingResult? {
         guard table.count >= ScatterJobMachine.jobLimit, let largest = largestOwner else { return nil }
         let own: Int = table.countByOwner[new.owner] ?? 0
         let sources: Set<UInt64> = Set(new.chain.sources.map(\.key))
@@ -39,7 +39,7 @@ extension ScatterJobMachine {
         guard mustPay else { return nil }
         return .refused(
             .busy, "\(table.count) scatter jobs are kept, and none of your \(own) may go by itself",
-            hint: "save what you need, and then: coterie " + deletion(for: new.owner, now: now).joined(separator: " "))
+            hint: "delete some with coterie gather delete --older-than; coterie status has the whole command")
     }
 
     public func pressure(now: UInt64) -> TablePressure? {

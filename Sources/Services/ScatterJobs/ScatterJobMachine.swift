@@ -189,7 +189,7 @@ public struct ScatterJobMachine: Sendable {
                 .busy, "\(SchedulingLimits.runningGathers) gathers are running", hint: "wait, or cancel some")
         }
         let refusal: SchedulingResult? =
-            level >= FeatureLevel.jobPlaces ? makePlace(for: definition, now: now) : makeLegacyPlace(for: definition)
+            level >= FeatureLevel.jobPlaces ? makePlace(for: definition) : makeLegacyPlace(for: definition)
         if let refusal { return refusal }
         var job = ScatterJob(id: id, spec: definition.spec)
         (job.key, job.owner, job.client) = (

@@ -116,6 +116,7 @@ def full_table(programs: Path) -> Iterator[Row]:
         yield Row("the longest turn, ms", longest_turn(cluster))
         cluster.kill(["n0"])
         cluster.start(["n0"])
+        until("the node has applied its log", lambda: other.ask("gather", "show", "thesis"))
         expect("the kept result", other.run("gather", "result", "thesis"), "costly\n")
         yield Row("the longest turn of a restart, ms", longest_turn(cluster))
         [advice] = [item["command"] for item in owner.json("status")["problems"]["items"] if item["kind"] == "tooManyJobs"]
