@@ -90,7 +90,7 @@ struct Reconciler: Sendable {
     /// Bindings that were already proposed, by pod.
     private var proposedBindings: [String: UInt64] = [:]
     private(set) var placements: PlacementQueue = PlacementQueue()
-    private var workloads = WorkloadController()
+    private(set) var workloads = WorkloadController()
     private(set) var scatterPods = ScatterPods()
 
     mutating func memberChanged(_ event: MemberEvent, now: MonotonicTime) {

@@ -58,11 +58,13 @@ extension NodeCore {
         precondition(effects.isEmpty, "the driver has taken all effects")
     }
 
-    /// Compares the indexes, the kept census and the pods that placement skips with a full scan.
+    /// Compares the indexes, the kept census, and the pods, jobs and workloads that the leader skips with a full scan.
     package func checkIndexes() {
         state.scheduling.checkInvariants()
         censuses.checkInvariants(state.scatter, state.scheduling)
         reconciler.placements.checkInvariants(state.scheduling, nodes: scatterNodes.map(\.view))
+        reconciler.workloads.checkInvariants(state.scheduling)
+        reconciler.scatterPods.checkInvariants(state.scatter, state.scheduling, now: now)
     }
 
     /// Describes what a node that has never belonged to a cluster waits for, for failure messages.

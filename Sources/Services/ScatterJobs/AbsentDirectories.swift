@@ -17,6 +17,8 @@ struct AbsentDirectories: Sendable {
     /// The nodes that lack the directory, by job id and node.
     private var absences: [String: [NodeID: Absence]] = [:]
 
+    var isEmpty: Bool { absences.isEmpty }
+
     mutating func forget(allBut running: some Collection<String>) {
         absences = absences.filter { running.contains($0.key) }
     }

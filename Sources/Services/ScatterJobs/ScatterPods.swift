@@ -64,6 +64,8 @@ public struct ScatterPods: Sendable {
     /// By the key of the job.
     private var growth: [UInt64: LeafGrowth] = [:]
     private let censuses: CensusCache = CensusCache()
+    /// The inputs of the last plan, if it had no step and waited for no time. It stands until one of them changes.
+    private var rest: (marks: [ChangeMark], nodes: [ScatterNode])?
 
     public init() {}
 
@@ -92,6 +94,9 @@ public struct ScatterPods: Sendable {
     public mutating func steps(
         _ jobs: ScatterJobMachine, _ scheduling: SchedulingMachine, nodes: () -> [ScatterNode], now: MonotonicTime
     ) -> [Step] {
+        let marks: [ChangeMark] = [jobs.table.mark, scheduling.changeMark]
+        if let rest, rest.marks == marks, rest.nodes == nodes() { return [] }
+        rest = nil
         var owned = Dictionary(uniqueKeysWithValues: jobs.running.map { ($0, [PodRecord]()) })
         for id in scheduling.gathersWithPods where scheduling.gather(id) == nil {
             owned[id] = scheduling.pods(ownedBy: .gather(id))
@@ -133,7 +138,20 @@ public struct ScatterPods: Sendable {
             if !planned.isEmpty { proposed[id] = (state, now) }
             steps += planned
         }
+        // Each planned step, proposed now or a moment ago, has an entry in `proposed`.
+        if proposed.isEmpty, rejectedSince.isEmpty, directories.isEmpty, growth.values.allSatisfy({ $0.limit == nil }) {
+            rest = (marks, allotment.census.nodes)
+        }
         return steps
+    }
+
+    /// Stops the program if a plan that would be skipped has a step, even an hour later.
+    package func checkInvariants(_ jobs: ScatterJobMachine, _ scheduling: SchedulingMachine, now: MonotonicTime) {
+        guard let rest, rest.marks == [jobs.table.mark, scheduling.changeMark] else { return }
+        var fresh: ScatterPods = self
+        fresh.rest = nil
+        let steps: [Step] = fresh.steps(jobs, scheduling, nodes: { rest.nodes }, now: now + .seconds(3_600))
+        precondition(steps.isEmpty && fresh.heldBack == heldBack, "jobs at rest have no step")
     }
 
     /// Whether the job has got more work than its leaves were planned for, so that the next plan is due at once.

@@ -70,9 +70,7 @@ public struct WorkloadController: Sendable {
             self = WorkloadController()
             return []
         }
-        settled = settled.filter { name, seen in
-            scheduling.workloadTable[name] == seen.record && scheduling.ownerMarks[seen.record.id.owner] == seen.pods
-        }
+        settled = settled.filter { isUnchanged($0.key, in: scheduling) }
         let workloads = all.filter { settled[$0.name] == nil }
         let pods = Dictionary(workloads.map { ($0.id.owner, scheduling.pods(ownedBy: $0.id.owner)) }) { $1 }
         let since = note(workloads.flatMap { pods[$0.id.owner] ?? [] }, now: now)
@@ -134,6 +132,22 @@ public struct WorkloadController: Sendable {
             sight.pods.allSatisfy({ workload.matches($0) && sight.mayReplace($0) })
         else { return }
         settled[workload.name] = (workload, scheduling.ownerMarks[workload.id.owner], ready.map(\.uid))
+    }
+
+    /// Stops the program if a workload that would be skipped has a step.
+    package func checkInvariants(_ scheduling: SchedulingMachine) {
+        for (name, seen) in settled where isUnchanged(name, in: scheduling) {
+            let sight = WorkloadSight(
+                pods: scheduling.pods.filter { $0.owner == seen.record.id.owner }, nodes: [],
+                isTaken: { scheduling.pod(named: $0) != nil }, isSteady: { $0.isReady || $0.isStandby },
+                mayReplace: { _ in true }, work: { _ in .idle }, leads: { _ in false })
+            precondition(WorkloadPlan.next(seen.record, sight) == nil, "a settled workload has no step")
+        }
+    }
+
+    private func isUnchanged(_ name: String, in scheduling: SchedulingMachine) -> Bool {
+        guard let seen = settled[name] else { return false }
+        return scheduling.workloadTable[name] == seen.record && scheduling.ownerMarks[seen.record.id.owner] == seen.pods
     }
 
     /// Notes which pods are ready. A new leader treats pods that are already ready as if they had been ready for
