@@ -15,12 +15,12 @@ struct JobTable: Sendable {
     private struct Bucket: Sendable {
         var mark: ChangeMark = ChangeMark()
         var boxes: [String: Box] = [:] { didSet { mark.advance() } }
-        /// By owner and key.
-        var summaries: [String: [UInt64: JobSummary]] = [:]
+        /// By owner.
+        var summaries: [String: SummaryGroup] = [:]
 
         mutating func set(_ summary: JobSummary?, of job: ScatterJob) {
-            summaries[job.owner, default: [:]][job.key] = summary
-            if summary == nil, summaries[job.owner]?.isEmpty == true { summaries[job.owner] = nil }
+            summaries[job.owner, default: SummaryGroup()].set(summary, forKey: job.key)
+            if summary == nil, summaries[job.owner]?.byKey.isEmpty == true { summaries[job.owner] = nil }
         }
 
         mutating func unshared(_ id: String) -> Box? {
@@ -54,13 +54,13 @@ struct JobTable: Sendable {
 
     /// Maps the summaries of one owner's jobs, or of all, in no particular order.
     func summaries<Value>(of owner: String? = nil, _ transform: (JobSummary) -> Value?) -> [Value] {
-        var values: [Value] = []
-        for bucket in buckets.values {
-            for (name, summaries) in bucket.summaries where owner ?? name == name {
-                for summary in summaries.values { if let value = transform(summary) { values.append(value) } }
-            }
-        }
-        return values
+        groups(of: owner).flatMap { $0.byKey.values.compactMap(transform) }
+    }
+
+    /// The groups of one owner's jobs, or of all, in no particular order.
+    func groups(of owner: String? = nil) -> [SummaryGroup] {
+        guard let owner else { return buckets.values.flatMap(\.summaries.values) }
+        return buckets.values.compactMap { $0.summaries[owner] }
     }
 
     func contains(where isWanted: (borrowing ScatterJob) -> Bool) -> Bool {

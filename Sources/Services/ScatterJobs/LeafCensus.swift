@@ -170,7 +170,7 @@ public struct LeafCensus: Sendable {
         let queued: UInt64 =
             own.map { $0.working > 0 ? .max : $0.placeholder?.createdMilliseconds ?? .max }.max() ?? .max
         guard queued < .max else { return queued }
-        return machine.table.summaries(of: owner) { $0.endedAt }.reduce(queued, max)
+        return machine.table.groups(of: owner).map(\.lastEnd).reduce(queued, max)
     }
 
     /// How many shards of the job could run at a time if it had the cluster to itself.

@@ -11,7 +11,7 @@ public struct TablePressure: Sendable {
     public let oldest: String
     /// Whether the owner's next job would be refused.
     public let isRefused: Bool
-    /// The arguments of a `coterie` command with which the owner frees places.
+    /// The arguments of a `coterie` command that frees places.
     public let command: [String]
 }
 
@@ -22,6 +22,8 @@ extension ScatterJobMachine {
     /// records is treated like the largest once the table has this size.
     private static let overflow: (records: Int, table: Int) = (100, 30_000)
     private static let warningPercent: Int = 90
+    /// How many ids an advised command lists.
+    private static let advisedIDs: Int = 100
 
     /// Returns the refusal if there is no place.
     mutating func makePlace(for new: ScatterJob) -> SchedulingResult? {
@@ -42,7 +44,8 @@ extension ScatterJobMachine {
             hint: "delete some with coterie gather delete --older-than; coterie status has the whole command")
     }
 
-    public func pressure(now: UInt64) -> TablePressure? {
+    /// - Parameter canLogIn: whether somebody can run a command as this owner. Otherwise the command names the jobs.
+    public func pressure(now: UInt64, canLogIn: (String) -> Bool = { _ in true }) -> TablePressure? {
         guard table.count * 100 >= ScatterJobMachine.jobLimit * ScatterJobMachine.warningPercent,
             let (owner, records) = largestOwner,
             let first = table.summaries(of: owner, { $0.isDeleted ? nil : ($0.uid, $0.key) }).min(by: <),
@@ -51,7 +54,7 @@ extension ScatterJobMachine {
         return TablePressure(
             owner: owner, records: records, oldest: oldest,
             isRefused: table.count >= ScatterJobMachine.jobLimit && firstToGo(of: owner, sparing: []) == nil,
-            command: deletion(for: owner, now: now))
+            command: deletion(for: owner, byFilter: canLogIn(owner), now: now))
     }
 
     private var largestOwner: (name: String, records: Int)? {
@@ -59,22 +62,24 @@ extension ScatterJobMachine {
     }
 
     private func firstToGo(of owner: String, sparing spared: Set<UInt64>) -> String? {
-        var candidates: [(DataTier, UInt64, UInt64, UInt64)] = table.summaries(of: owner) { job in
-            guard job.isCollected || job.hasFinalStage, !job.isDeleted else { return nil }
-            return (job.hasLostAllResults ? .spent : job.resultTier, job.lastUse, job.uid, job.key)
+        func isRemovable(_ rank: RemovalRank) -> Bool {
+            job(withKey: rank.key).map { isUsedUp($0) && !isNeeded($0) && !spared.contains(rank.key) } ?? false
         }
-        func removable(_ key: UInt64) -> String? {
-            job(withKey: key).flatMap { isUsedUp($0) && !isNeeded($0) && !spared.contains(key) ? $0.id : nil }
+        var groups: [SummaryGroup] = table.groups(of: owner).filter { $0.firstToGo != nil }
+        var best: RemovalRank?
+        // The first job of the first group can nearly always go, which ends the search.
+        while let (first, at) = groups.indices.compactMap({ at in groups[at].firstToGo.map { ($0, at) } }).min(by: <),
+            best.map({ first < $0 }) ?? true
+        {
+            let ranks: [RemovalRank] = groups.remove(at: at).byKey.values.compactMap(RemovalRank.init).sorted()
+            if let rank = ranks.first(where: isRemovable) { best = min(rank, best ?? rank) }
         }
-        // The first can nearly always go, which saves sorting.
-        if let id = candidates.min(by: <).flatMap({ removable($0.3) }) { return id }
-        candidates.sort(by: <)
-        return candidates.lazy.compactMap { removable($0.3) }.first
+        return best.flatMap { table.id(ofKey: $0.key) }
     }
 
     /// A command that deletes the older half of the owner's least valuable jobs. It takes unread and kept results only if
     /// the other jobs are fewer than a tenth.
-    private func deletion(for owner: String, now: UInt64) -> [String] {
+    private func deletion(for owner: String, byFilter: Bool, now: UInt64) -> [String] {
         var filter = JobFilter()
         filter.olderThan = .zero
         var ends: [UInt64] = []
@@ -82,6 +87,11 @@ extension ScatterJobMachine {
         where ends.count * 10 < table.countByOwner[owner] ?? 0 {
             (filter.sparesUnread, filter.sparesKept) = (sparesUnread, sparesKept)
             ends = table.summaries(of: owner) { matches($0, filter, now: now) ? $0.endedAt : nil }
+        }
+        guard byFilter else {
+            filter.owner = owner
+            let oldest: [String] = jobs(matching: filter, now: now).sorted { $0.uid < $1.uid }.map(\.id)
+            return ["gather", "delete"] + oldest.prefix(ScatterJobMachine.advisedIDs)
         }
         let seconds: UInt64 = ends.isEmpty ? 0 : (now - min(now, ends.sorted()[ends.count / 2])) / 1_000
         let age: String =

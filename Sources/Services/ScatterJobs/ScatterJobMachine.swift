@@ -131,7 +131,10 @@ public struct ScatterJobMachine: Sendable {
     public mutating func expire(now: UInt64, level: Int = .max) {
         guard let next = nextDeadline, next <= now else { return }
         nextDeadline = nil
-        for id in table.summaries({ $0.deadline ?? .max <= now ? table.id(ofKey: $0.key) : nil }).sorted() {
+        let due: [String] = table.groups().filter { $0.nextDeadline ?? .max <= now }.flatMap { group in
+            group.byKey.values.compactMap { $0.deadline ?? .max <= now ? table.id(ofKey: $0.key) : nil }
+        }
+        for id in due.sorted() {
             if running.contains(id) {
                 let reason =
                     "the job's client was gone for \(ScatterJobMachine.clientTimeout) before it had sent all input"
@@ -144,7 +147,7 @@ public struct ScatterJobMachine: Sendable {
                 remove(id)
             }
         }
-        note(table.summaries { $0.deadline }.min())
+        note(table.groups().compactMap(\.nextDeadline).min())
     }
 
     private mutating func finish(_ id: String, _ end: JobEnd, now: UInt64) -> SchedulingResult {
