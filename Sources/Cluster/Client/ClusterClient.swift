@@ -103,8 +103,11 @@ public final class ClusterClient {
     public func query(
         _ query: Query, deadline: TimeSpan? = nil, then: @escaping (Result<JSONValue, CoterieError>) -> Void
     ) -> PendingRequest {
-        let request: PendingRequest = engine.ask(.query(query.path), timeout: deadline ?? timeout) {
-            then(ClusterClient.document($0))
+        let request: PendingRequest = engine.ask(.query(query.path), timeout: deadline ?? timeout) { [weak self] in
+            guard case .failure(let error) = $0, error.code == .tooLarge, let self else {
+                return then(ClusterClient.document($0))
+            }
+            queryPages(of: query, refusal: error, deadline: deadline, then: then)
         }
         if let network = engine.network, deadline == nil {
             let isOfJob: Bool = if case .scatterRecord = query { true } else { false }

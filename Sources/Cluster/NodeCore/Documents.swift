@@ -92,7 +92,8 @@ extension NodeCore {
         case .images: return .success(state.scheduling.imageListDocument(architectures: architectures))
         case .gathers: return .success(gatherListDocument(nil))
         case .selectedGathers(let filter): return .success(gatherListDocument(filter))
-        case .ownGathers(let filter): return .success(["ids": .strings(filter.owner == nil ? [] : gathers(filter).ids)])
+        case .ownGathers(let filter):
+            return .success(["ids": .strings(filter.owner == nil ? [] : gathers(filter).jobs.map(\.id))])
         case .leaf(let pod, let id): return found(leafDocument(pod, of: id), "gather \(id)")
         case .gather(let id): return found(gatherDocument(id), "gather \(id)")
         case .scatterRevision(let id):

@@ -150,7 +150,7 @@ extension NodeCore {
         gatherDocument(id, census: state.scatter.running.contains(id) ? leafCensus : nil)
     }
 
-    private func gatherDocument(_ id: String, census: LeafCensus?) -> JSONValue? {
+    func gatherDocument(_ id: String, census: LeafCensus?) -> JSONValue? {
         guard let job = state.scatter[id] else {
             return state.scheduling.gather(id).map(state.scheduling.gatherDocument)
         }
@@ -192,30 +192,6 @@ extension NodeCore {
         if let own = state.scheduling.pod(named: pod), own.gather == id { pods.append(own) }
         if let leases = leafLeases(of: job, pods: pods) { members.append(leases.member) }
         return .object(members)
-    }
-
-    /// The ids of the selected jobs, oldest first, and how many jobs match without the limit.
-    func gathers(_ filter: JobFilter) -> (ids: [String], total: Int) {
-        let now: UInt64 = presentLogTime
-        var all: [(uid: UInt64, id: String, hasEnded: Bool)] = state.scatter.jobs(matching: filter, now: now)
-        // The jobs of older clients do not record their owner.
-        for old in state.scheduling.gathers
-        where filter.owner == nil
-            && filter.matches(state: old.state, endedAt: old.endedMilliseconds ?? 0, now: now)
-        {
-            all.append((old.uid, old.id, old.state.isTerminal))
-        }
-        all.sort { ($0.uid, $0.id) < ($1.uid, $1.id) }
-        let omitted: Int = all.indices.filter { all[$0].hasEnded }.dropLast(filter.limit ?? .max).last ?? -1
-        return (all.indices.filter { $0 > omitted || !all[$0].hasEnded }.map { all[$0].id }, all.count)
-    }
-
-    /// `{"gathers":[…]}`, oldest first, and with a filter also `total`.
-    func gatherListDocument(_ filter: JobFilter?) -> JSONValue {
-        let (ids, total): ([String], Int) = gathers(filter ?? JobFilter())
-        let census: LeafCensus? = leafCensus
-        let list: JSONValue = ["gathers": .array(ids.compactMap { gatherDocument($0, census: census) })]
-        return filter == nil ? list : list.adding("total", JSONValue(total))
     }
 
     /// A ``ScatterJobUpdate``; nil for an unknown job.

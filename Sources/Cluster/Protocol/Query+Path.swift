@@ -105,6 +105,18 @@ extension Query {
 
     public init(gathers filter: JobFilter) { self = filter == JobFilter() ? .gathers : .selectedGathers(filter) }
 
+    /// One page of this list of jobs; nil for other queries, and for a page.
+    public func page(after cursor: UInt64) -> Query? {
+        var filter = JobFilter()
+        switch self {
+        case .gathers: break
+        case .selectedGathers(let selected) where selected.after == nil: filter = selected
+        default: return nil
+        }
+        filter.after = cursor
+        return .selectedGathers(filter)
+    }
+
     /// The queries whose path is one word.
     private static let plain: [String: Query] = {
         let all: [Query] = [

@@ -430,15 +430,19 @@ final class ClientServer {
         }
     }
 
+    /// The error that replaces an answer which does not fit into a frame.
+    static func refusal(ofAnswer bytes: [UInt8]) -> CoterieError? {
+        guard bytes.count > Limits.frameBytes - 64 else { return nil }
+        return CoterieError(
+            .tooLarge, "the answer is larger than \(Limits.frameBytes >> 20) MiB", hint: "ask for less at once")
+    }
+
     func respond(_ id: RequestID, _ response: ClientResponse) {
         guard let connection = connections[id.connection] else { return }
         _ = end(id.channel, on: connection)
         var response = response
-        if case .success(let bytes) = response, bytes.count > Limits.frameBytes - 64 {
-            response = .failure(
-                CoterieError(
-                    .tooLarge, "the answer is larger than \(Limits.frameBytes >> 20) MiB", hint: "ask for less at once")
-            )
+        if case .success(let bytes) = response, let error = ClientServer.refusal(ofAnswer: bytes) {
+            response = .failure(error)
         }
         let payload = response.encoded
         traffic.sent += UInt64(payload.count)

@@ -96,6 +96,10 @@ final class Watches {
                 guard case .success(let bytes) = answer, case .document(query, _, let delivery) = active[id],
                     bytes != delivery.latest
                 else { continue }
+                if let error = ClientServer.refusal(ofAnswer: bytes) {
+                    end(id, error)
+                    continue
+                }
                 delivery.latest = bytes
                 delivery.unsent += 1
                 advance(id)
