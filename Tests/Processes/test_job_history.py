@@ -55,6 +55,42 @@ def test_filters_select_jobs_and_delete_only_what_was_asked_for(new_cluster):
         assert other.json("gather", "delete", "--state", "succeeded")["deleted"] == ["theirs"]
 
 
+def test_a_filter_spares_results_that_their_owner_has_not_read_in_full(new_cluster):
+    with new_cluster(1) as cluster:
+        owner, other = cluster.client(), colleague(cluster)
+
+        def pipe(name, reader):
+            command = ["bash", "-o", "pipefail", "-c", f"coterie gather result {name} | {reader}"]
+            return subprocess.run(command, env=other.environment, capture_output=True, text=True, timeout=60, check=True).stdout
+
+        for name in "inspected", "peeked", "counted", "reread":
+            other.run("scatter", "--detach", "--name", name, "--index", "1", "--leaf", "seq 10000")
+        for name in "inspected", "reread":
+            owner.run("gather", "result", name)
+        other.run("gather", "result", "reread")
+        owner.run("gather", "result", "reread")
+        assert pipe("peeked", "(read line; sleep 1; echo $line)") == "1\n"
+        assert pipe("counted", "wc -l") == "10000\n"
+        answer = other.json("gather", "delete", "--older-than", "0s")
+        assert (answer["deleted"], answer["spared"]) == (["counted", "reread"], ["inspected", "peeked"])
+        assert other.json("gather", "show", "inspected")["collected"], "its room can still be reclaimed"
+
+
+def test_a_list_larger_than_a_frame_is_complete(new_cluster):
+    with new_cluster(1, http=True) as cluster:
+        client, names = cluster.client(), [f"long{number}" for number in range(300)]
+        client.run("cordon", "n0")
+        for name in names:
+            call(cluster, "", {"name": name, "leaf": "true #" + "x" * 60_000, "index": 1})
+            call(cluster, f"/{name}/cancel", {})
+        for answer in client.json("gather", "list"), call(cluster, ""):
+            assert list(answer) == ["gathers"] and [job["id"] for job in answer["gathers"]] == names
+        answer = client.json("gather", "list", "--limit", "290")
+        assert answer["total"] == 300 and [job["id"] for job in answer["gathers"]] == names[10:]
+        assert "larger than 16 MiB" in client.attempt("get", "gathers", "--watch").stderr
+        assert cluster.nodes[0].is_running
+
+
 def test_connect_renews_an_expired_login_and_never_a_revoked_one(new_cluster):
     with new_cluster(1) as cluster:
         owner, node = cluster.client(), cluster.nodes[0]

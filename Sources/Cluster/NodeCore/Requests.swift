@@ -86,6 +86,7 @@ extension NodeCore {
             if query.isLocal { effects.append(.respond(id, answerQuery(query))) } else { startRead(.query(id, query)) }
         case (.allowed, _, .command(let command)) where isWithheld(command, from: authority):
             withhold(command, origin: .request(id))
+        case (.allowed, _, .command(let command)): carryOut(.command(state.attributing(command, to: authority)), id)
         case (.allowed, _, _): carryOut(request, id)
         case (.unknownJob, .query(let query), .query): hold(.query(id, query, authority))
         case (.unknownJob, _, _): hold(.client(id, request, authority))
@@ -175,7 +176,7 @@ extension NodeCore {
         _ command: ClientCommand, origin: CommandOrigin, _ authority: Authority, from: AuditSource
     ) {
         switch judge(.command(command.command), by: authority, from: from) {
-        case .allowed: submit(command, origin: origin)
+        case .allowed: submit(state.attributing(command, to: authority), origin: origin)
         case .refused(let error): answer(origin, .failure(error))
         // The job does not exist. An earlier attempt of this same command may have deleted it, with the answer lost, so
         // return that earlier reply if there is one. Do not submit the command: by the time it is applied, a new job

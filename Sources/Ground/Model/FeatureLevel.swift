@@ -133,4 +133,6 @@ public enum FeatureLevel {
     public static let cronJobOwners: Int = 7
     /// A command renews a credential only if it still exists.
     public static let renewCommand: Int = 7
+    /// A job's record says whether its owner may not have seen the result that was delivered.
+    public static let skimmedResults: Int = 7
 }

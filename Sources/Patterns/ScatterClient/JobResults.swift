@@ -88,11 +88,13 @@ package final class JobResults {
     }
 
     /// Tells the cluster that the whole result, which ends at `position`, has been delivered.
-    package func acknowledgeAll(upTo position: Int) async {
+    /// - Parameter isSkim: whether its reader may have left the end unread.
+    package func acknowledgeAll(upTo position: Int, isSkim: Bool = false) async {
         guard awaitsAcknowledgement else { return }
         isAcknowledged = true
         let end = handle.job.spec.merge == nil ? position : 0
-        _ = try? await handle.send(.deliver(position: end, isWhole: true, run: run))
+        _ = try? await handle.send(
+            isSkim ? .skim(position: end, run: run) : .deliver(position: end, isWhole: true, run: run))
     }
 }
 

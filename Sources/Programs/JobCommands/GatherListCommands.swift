@@ -73,7 +73,7 @@ package struct GatherDelete: ParsableCommand {
     )
     @Argument(help: "The ids of the jobs.") var ids: [String] = []
     @OptionGroup var selection: JobFilterFlags
-    @Flag(help: "With a filter: also jobs with results that were not read in full.") var unread: Bool = false
+    @Flag(help: "With a filter: also jobs with results that you have not read in full.") var unread: Bool = false
     @Flag(help: "With a filter: also jobs that were submitted with --keep.") var kept: Bool = false
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
@@ -82,6 +82,8 @@ package struct GatherDelete: ParsableCommand {
     private struct Deleted {
         var ids: [String] = []
         var keepers: JSONMembers = []
+        /// The jobs that match a filter, but have unread results or `--keep`.
+        var spared: [String] = []
 
         mutating func add(_ id: String, keptFor others: [String]) {
             ids.append(id)
@@ -116,6 +118,7 @@ package struct GatherDelete: ParsableCommand {
             guard Invocation.options.json else { return }
             var members: JSONMembers = .pairs(["deleted": .strings(deleted.ids)])
             members.object("keptFor", deleted.keepers)
+            members.texts("spared", deleted.spared)
             Invocation.print(.object(members))
         }
     }
@@ -146,9 +149,10 @@ package struct GatherDelete: ParsableCommand {
             }
             if let failure { throw failure }
         }
+        deleted.spared = try await select(wider).filter(open.contains)
         guard !Invocation.options.json else { return deleted }
         if all.isEmpty { writeError("coterie: none of your own jobs matches") }
-        if case let spared = try await select(wider).count(where: open.contains), spared > 0 {
+        if case let spared = deleted.spared.count, spared > 0 {
             writeError(
                 "coterie: left \(spared) with unread results or with --keep (--unread and --kept delete those too)")
         }

@@ -8,10 +8,12 @@ public struct JobFilter: Hashable, Sendable {
     public var olderThan: TimeSpan?
     /// How many of the newest ended jobs are listed. Running jobs do not count.
     public var limit: Int?
-    /// Leaves out the jobs with results that nobody has read in full, and those that their client can still resume.
+    /// Leaves out the jobs with results that their owner has not read in full, and those that their client can still resume.
     public var sparesUnread: Bool = false
     /// Leaves out the jobs with an explicit `keep`.
     public var sparesKept: Bool = false
+    /// Asks for one page of the list: the first with 0, and then with the `next` of the page before.
+    public var after: UInt64?
     /// Only a node sets this, from the client's authority.
     public var owner: String?
 
@@ -27,7 +29,7 @@ public struct JobFilter: Hashable, Sendable {
         let all: [(name: String, value: String?)] = [
             ("state", states.isEmpty ? nil : states.map(\.rawValue).sorted().joined(separator: ",")),
             ("olderThan", olderThan.map { "\($0.milliseconds)ms" }), ("limit", limit.map { "\($0)" }),
-            ("unread", sparesUnread ? "0" : nil), ("kept", sparesKept ? "0" : nil),
+            ("unread", sparesUnread ? "0" : nil), ("kept", sparesKept ? "0" : nil), ("after", after.map { "\($0)" }),
         ]
         return all.compactMap { name, value in value.map { "\(name)=\($0)" } }.joined(separator: "&")
     }
@@ -49,6 +51,7 @@ public struct JobFilter: Hashable, Sendable {
             limit = Int(text)
             if limit ?? -1 < 0 { throw CoterieError(.badInput, "limit must be a number of jobs") }
         }
+        after = values["after"].flatMap { UInt64($0) }
         (sparesUnread, sparesKept) = (values["unread"] == "0", values["kept"] == "0")
     }
 }
@@ -64,6 +67,7 @@ extension ScatterJobMachine {
     func matches(_ job: JobSummary, _ filter: JobFilter, now: UInt64) -> Bool {
         guard !job.isDeleted, filter.matches(state: job.state, endedAt: job.endedAt, now: now) else { return false }
         if filter.sparesKept, job.resultTier == .keptResult { return false }
-        return !filter.sparesUnread || job.isEmpty || isUsedUp(summary: job)
+        return !filter.sparesUnread || job.isEmpty || job.isCollected && !job.isSkimmed
+            || job.hasFinalStage && haveConsumersSucceeded(of: job.key)
     }
 }

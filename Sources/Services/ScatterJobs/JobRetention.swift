@@ -28,6 +28,9 @@ public struct JobRetention: TaggedRecord, Sendable {
 
     /// The job was cancelled because its client was gone, and that client can still resume it.
     var awaitsClient: Bool = false
+    /// The result was delivered only to others than its owner, or into a pipe that nobody read to its end. It may go when
+    /// room is short, because another credential may be its consumer. Filters take it for unread.
+    var isSkimmed: Bool = false
 
     public static var absent: JobRetention { JobRetention() }
 
@@ -37,6 +40,7 @@ public struct JobRetention: TaggedRecord, Sendable {
         field(3, &hasFinalStage)
         field(4, &lacksCopies)
         field(5, &awaitsClient)
+        field(6, &isSkimmed)
     }
 }
 
@@ -51,6 +55,23 @@ extension ScatterJob {
         return spec.intermediate ? .intermediate : .result
     }
 
+    mutating func acknowledge(_ position: Int, isWhole: Bool, isSkim: Bool, run: Int, now: UInt64, level: Int)
+        -> SchedulingResult
+    {
+        // Ignore the acknowledgement of a client that began to read before a retry. That client skipped the failed
+        // shards, and the retry may since have produced results for them.
+        guard run == self.run else { return .unchanged }
+        let collects: Bool = isWhole && state == .succeeded
+        let isSkimmed: Bool = collects ? isSkim && (retention.isSkimmed || !isCollected) : retention.isSkimmed
+        let isUse: Bool = level >= FeatureLevel.clusterRoom && isWhole && now > lastUse
+        guard position > delivered || collects && !isCollected || isSkimmed != retention.isSkimmed || isUse else {
+            return .unchanged
+        }
+        if isUse { retention.usedAt = now }
+        (delivered, isCollected, retention.isSkimmed) = (max(delivered, position), isCollected || collects, isSkimmed)
+        return .done
+    }
+
     /// The size of one copy of the job's data, including what it shares with other jobs.
     public var storedBytes: Int {
         // The further blobs of a batch of references are also in `referred`.
@@ -62,11 +83,12 @@ extension ScatterJob {
 
 extension ScatterJobMachine {
     /// Whether a client has read the whole result, or the job is intermediate and its pipeline is done with it.
-    public func isUsedUp(_ job: ScatterJob) -> Bool { isUsedUp(summary: JobSummary(job)) }
+    public func isUsedUp(_ job: ScatterJob) -> Bool {
+        job.isCollected || job.retention.hasFinalStage && haveConsumersSucceeded(of: job.key)
+    }
 
-    func isUsedUp(summary job: JobSummary) -> Bool {
-        job.isCollected
-            || job.hasFinalStage && (table.consumers[job.key] ?? []).allSatisfy { table.state(of: $0) == .succeeded }
+    func haveConsumersSucceeded(of key: UInt64) -> Bool {
+        (table.consumers[key] ?? []).allSatisfy { table.state(of: $0) == .succeeded }
     }
 
     /// The job's blobs that may be removed, up to this tier.

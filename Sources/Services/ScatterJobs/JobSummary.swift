@@ -1,5 +1,5 @@
-// What questions about all jobs need to know of each. Going through the records themselves takes a hundred times as long,
-// which the thread that runs Raft cannot afford.
+// What questions about all jobs need to know of each. Going through the records themselves takes longer than the thread
+// that runs Raft can afford.
 import Model
 
 struct JobSummary: Equatable, Sendable {
@@ -12,6 +12,7 @@ struct JobSummary: Equatable, Sendable {
     let deadline: UInt64?
     let resultTier: DataTier
     let isCollected: Bool
+    let isSkimmed: Bool
     let hasFinalStage: Bool
     /// Whether the job has no result, and no client can resume it.
     let isEmpty: Bool
@@ -23,6 +24,7 @@ struct JobSummary: Equatable, Sendable {
         (key, uid, state, isDeleted) = (job.key, job.uid, job.state, job.isDeleted)
         (endedAt, lastUse, deadline) = (job.endedAt, job.lastUse, job.deadline)
         (resultTier, isCollected, hasFinalStage) = (job.resultTier, job.isCollected, job.retention.hasFinalStage)
+        isSkimmed = job.retention.isSkimmed
         isEmpty = !job.hasOutput && job.done.isEmpty && !job.retention.awaitsClient
         hasLostAllResults =
             state.isTerminal && !job.results.isEmpty

@@ -41,16 +41,9 @@ extension ScatterJob {
             if result == .done { noteRetry(of: earlier) }
             return result
         case .deliver(let position, let isWhole, let run):
-            // Ignore the acknowledgement of a client that began to read before a retry. That client skipped the failed
-            // shards, and the retry may since have produced results for them.
-            guard run == self.run else { return .unchanged }
-            let isCollected = self.isCollected || isWhole && state == .succeeded
-            let isUse: Bool = level >= FeatureLevel.clusterRoom && isWhole && now > lastUse
-            guard position > delivered || isCollected != self.isCollected || isUse else { return .unchanged }
-            if isUse { retention.usedAt = now }
-            delivered = max(delivered, position)
-            self.isCollected = isCollected
-            return .done
+            return acknowledge(position, isWhole: isWhole, isSkim: false, run: run, now: now, level: level)
+        case .skim(let position, let run):
+            return acknowledge(position, isWhole: true, isSkim: true, run: run, now: now, level: level)
         case .rootFailed(let reason):
             guard !state.isTerminal else { return .unchanged }
             rootFailures += 1
@@ -222,7 +215,7 @@ extension ScatterJob {
         failures = []
         rootFailures = 0
         delivered = 0
-        isCollected = false
+        (isCollected, retention.isSkimmed) = (false, false)
         retention.hasFinalStage = false
         status.unfitNodes = []
         if !retry.files.isEmpty { chain.isArchiveChecked = false }

@@ -21,6 +21,9 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         /// A client acknowledges the result up to `position`: see ``ScatterJob/delivered``. `run` is the job's
         /// ``ScatterJob/run`` (its number of retries) at the time when the client began to read.
         case deliver(position: Int, isWhole: Bool, run: Int)
+        /// Like `deliver` of the whole result, but the job's owner may not have seen all of it: see
+        /// ``JobRetention/isSkimmed``.
+        case skim(position: Int, run: Int)
         /// From the leader: the root's pod has failed.
         case rootFailed(String)
         /// From the leader: the agent of this node has ended, so the next root must not wait for its running shards.
@@ -201,6 +204,7 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         switch action {
         case .handOver, .release: FeatureLevel.clusterRoom
         case .resume: FeatureLevel.resumedJobs
+        case .skim: FeatureLevel.skimmedResults
         case .pin: FeatureLevel.workerImages
         case .create(let job) where job.image != .absent: FeatureLevel.workerImages
         case .create(let job) where job.retention != .absent: FeatureLevel.clusterRoom
@@ -238,7 +242,7 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         switch action {
         case .create(let job) where job.rootPod != nil || job.leafPod != nil:
             [.pods] + [job.rootPod, job.leafPod].flatMap { $0?.claims ?? [] }
-        case .create, .feed, .claim, .commit, .finish, .resume, .deliver: [.gather(id, reports: true)]
+        case .create, .feed, .claim, .commit, .finish, .resume, .deliver, .skim: [.gather(id, reports: true)]
         case .retry: [.pods]
         case .rootFailed, .nodeEnded, .reclaim, .relocate, .handOver, .release, .pin: [.admin]
         }
@@ -269,6 +273,7 @@ extension ScatterJobCommand.Action: TaggedValue {
         case .release(let withResults): put(22, withResults)
         case .resume: put(23)
         case .pin(let image): put(24, image)
+        case .skim(let position, let run): put(25, position, run)
         }
     }
 
@@ -293,6 +298,7 @@ extension ScatterJobCommand.Action: TaggedValue {
         case 22: self = .release(withResults: try .init(reading: &reader))
         case 23: self = .resume
         case 24: self = .pin(try .init(reading: &reader))
+        case 25: self = .skim(position: try .init(reading: &reader), run: try .init(reading: &reader))
         default: throw .invalid(at: at, what: "command for a scatter job")
         }
     }

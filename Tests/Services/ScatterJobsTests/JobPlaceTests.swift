@@ -67,9 +67,45 @@ private struct History {
         }
         let pressure = try #require(history.machine.pressure(now: history.now))
         #expect(pressure.isRefused && pressure.command == ["gather", "delete", "--older-than", "166m", "--unread"])
+        let byIDs = history.machine.pressure(now: history.now) { _ in false }?.command
+        #expect(byIDs == ["gather", "delete"] + (5..<105).map { "j\($0)" })
         #expect(history.run("refused", of: "busy")?.code == .busy)
         #expect(history.run("admitted", of: "other") == nil)
         #expect(history.machine["theirs"] != nil && history.machine.jobCount == ScatterJobMachine.jobLimit + 1)
         history.machine.checkInvariants()
+    }
+
+    @Test func aSkimmedResultIsUnreadOnlyForFilters() throws {
+        var history = History()
+        history.run("job", of: "owner", isRead: false)
+        var filter = JobFilter()
+        filter.sparesUnread = true
+        let (skim, read) = (
+            ScatterJobCommand.Action.skim(position: 1, run: 0),
+            ScatterJobCommand.Action.deliver(position: 1, isWhole: true, run: 0)
+        )
+        for (action, isRead) in [(skim, false), (skim, false), (read, true), (skim, true)] {
+            let command = ScatterJobCommand("job", key: history.now, action)
+            #expect(history.machine.apply(command, index: 1, now: history.now).error == nil)
+            #expect(history.machine.jobs(matching: filter, now: history.now).count == (isRead ? 1 : 0))
+            #expect(history.machine.isUsedUp(try #require(history.machine["job"])))
+        }
+    }
+
+    @Test func jobsExpireOnTimeInAnyOrder() {
+        var history = History()
+        var generator = SeededGenerator(seed: 1)
+        for number in 0..<1_000 {
+            history.run("j\(number)", of: "owner\(number % 2)") {
+                $0.keep = .seconds(1_000 + Int64(generator.next() % 1_000))
+            }
+        }
+        let deadlines = history.machine.jobs.compactMap(\.deadline)
+        for now in stride(from: history.now, through: 3_000_000, by: 100_000) {
+            history.machine.expire(now: now)
+            #expect(history.machine.jobCount == deadlines.count { $0 > now })
+            #expect(history.machine.nextDeadline == deadlines.filter { $0 > now }.min())
+            history.machine.checkInvariants()
+        }
     }
 }

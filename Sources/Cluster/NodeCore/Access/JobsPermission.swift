@@ -45,10 +45,28 @@ extension NodeCore {
 
 extension ReplicatedState {
     func isAdministrator(jobOwner owner: String) -> Bool {
+        owner.isEmpty || claims(ofJobOwner: owner)?.contains(.admin) ?? false
+    }
+
+    /// False for a pod, a workload, and a credential that is no longer valid.
+    func canLogIn(asJobOwner owner: String) -> Bool { owner.isEmpty || claims(ofJobOwner: owner) != nil }
+
+    private func claims(ofJobOwner owner: String) -> [Claim]? {
         guard let id = CredentialID(text: owner.suffix(16)), Authority.credential(id).jobOwner == owner else {
-            return owner.isEmpty
+            return nil
         }
-        return claims(of: id)?.contains(.admin) ?? false
+        return claims(of: id)
+    }
+
+    /// Turns the acknowledgement of somebody else's result into a skim, because its owner has still not seen it.
+    func attributing(_ command: ClientCommand, to authority: Authority) -> ClientCommand {
+        guard case .scatter(let sent) = command.command, case .deliver(let position, true, let run) = sent.action,
+            level >= FeatureLevel.skimmedResults, let owner = owner(ofJob: sent.id),
+            !authority.owns(jobsOf: owner, self)
+        else { return command }
+        var skim: ClientCommand = command
+        skim.command = .scatter(ScatterJobCommand(sent.id, key: sent.key, .skim(position: position, run: run)))
+        return skim
     }
 }
 
@@ -65,7 +83,7 @@ enum JobsPermission {
         case .command(.scatter(let command)):
             switch command.action {
             case .create(let job): return verdict(onPods: [job.rootPod, job.leafPod].compactMap { $0 }, of: command.id)
-            case .feed, .claim, .commit, .finish, .retry, .resume, .deliver: id = command.id
+            case .feed, .claim, .commit, .finish, .retry, .resume, .deliver, .skim: id = command.id
             case .rootFailed, .nodeEnded, .reclaim, .relocate, .handOver, .release, .pin: return nil
             }
         case .command(.scheduling(.cancelGather(let named))), .command(.scheduling(.forgetGather(let named))):

@@ -81,6 +81,7 @@ enum SharedJobAccess {
         -> Verdict?
     {
         if case .deliver = command.action { return nil }
+        if case .skim = command.action { return nil }
         guard command.neededClaims != [.admin] else { return nil }
         // A node that lags behind must not pass on a command for a job that it has not seen.
         guard facts.hasJob(command.id, key: command.key) else { return authority == .operator ? nil : .unknownJob }

@@ -20,8 +20,9 @@ extension ProblemList {
     }
 
     private var fullTable: [Problem] {
-        guard let pressure = state.scatter.pressure(now: time.log) else { return [] }
+        guard let pressure = state.scatter.pressure(now: time.log, canLogIn: state.canLogIn) else { return [] }
         let owner: String = pressure.owner.isEmpty ? "the operator" : pressure.owner
+        let role: String = state.canLogIn(asJobOwner: pressure.owner) ? "as \(owner), " : ""
         return [
             Problem(
                 kind: pressure.isRefused ? .tooManyJobs : .manyJobs, object: ("Gather", pressure.oldest),
@@ -31,7 +32,7 @@ extension ProblemList {
                 lastError: pressure.isRefused
                     ? "its new jobs are refused"
                     : "from \(ScatterJobMachine.jobLimit) on, new jobs replace those that it has read, or its own are refused",
-                remedy: "as \(owner), delete older jobs or submit with a shorter --keep", command: pressure.command)
+                remedy: "\(role)delete older jobs or submit with a shorter --keep", command: pressure.command)
         ]
     }
 
