@@ -7,8 +7,10 @@ import contextlib
 import http.client
 import json
 import os
+import signal
+import subprocess
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -18,18 +20,26 @@ from bench.options import parse_with_previous, parser_with_parts
 from bench.report import Part, report
 from bench.rows import Limit, Row
 from checks.streams import longest_turn, metered
-from cluster import TIMEOUT, Client, Cluster, Failure, isolate_mounts, until
+from cluster import REPOSITORY, TIMEOUT, Client, Cluster, Failure, Node, isolate_mounts, stop, until
 from engine_gates.common import expect
 from stand_ins import add_accounts
 
 CACHED_JOBS, ENDED_JOBS, CORES, RUNNING_JOBS, WAITING_PODS = 5000, 30_000, 128, 200, 1000
 SAMPLES, IDLE_SECONDS, USER_ID = 50, 12, 4321
 SMALL_JOB = ("scatter", "--index", "1", "--leaf", "true")
+SNAKEMAKE = REPOSITORY / ".build/pytest/bin/snakemake"
+WORKFLOW = f"""rule all:
+    input: expand("{{n}}.txt", n=range({RUNNING_JOBS}))
+rule part:
+    output: "{{n}}.txt"
+    resources: mem_mb=0
+    shell: "touch {{output}}"
+"""
 
 
-def milliseconds(cluster: Cluster, work: Callable[[], object], thread: str | None = None) -> float:
+def milliseconds(cluster: Cluster, work: Callable[[], object], thread: str | None = None, nodes: Sequence[Node] = ()) -> float:
     """What the work costs the agents' threads of this name; by default those that run Raft."""
-    tasks = [task for node in cluster.nodes for task in Path(f"/proc/{node.process.pid}/task").iterdir()
+    tasks = [task for node in nodes or cluster.nodes for task in Path(f"/proc/{node.process.pid}/task").iterdir()
              if ((task / "comm").read_text().strip() == thread if thread else task.name == str(node.process.pid))]
 
     def total() -> int:
@@ -119,19 +129,26 @@ def full_table(programs: Path) -> Iterator[Row]:
         until("the node has applied its log", lambda: other.ask("gather", "show", "thesis"))
         expect("the kept result", other.run("gather", "result", "thesis"), "costly\n")
         yield Row("the longest turn of a restart, ms", longest_turn(cluster))
+        yield Limit("listed jobs", len(owner.json("gather", "list")["gathers"]), least=7 * 24 * 60)
         [advice] = [item["command"] for item in owner.json("status")["problems"]["items"] if item["kind"] == "tooManyJobs"]
         yield Limit("jobs that the advised command deletes", len(owner.run(*advice.split()[1:], seconds=600).splitlines()), least=1000)
         owner.run(*SMALL_JOB)
 
 
-def wide_job(programs: Path) -> Iterator[Row]:
-    """One shard on each core of three hosts with 128 cores."""
-    cluster = metered(Cluster(programs, 3, "--cores", str(CORES), hosts=True))
+def share_directory(cluster: Cluster) -> Path:
+    """Makes the account `colleague`, and a directory for its jobs with --here."""
     isolate_mounts()
     add_accounts(cluster.directory, {"colleague": USER_ID})
     (shared := cluster.directory / "shared").mkdir()
     os.chown(shared, USER_ID, USER_ID)
     cluster.flags += ["--shared-dir", str(shared)]
+    return shared
+
+
+def wide_job(programs: Path) -> Iterator[Row]:
+    """One shard on each core of three hosts with 128 cores."""
+    cluster = metered(Cluster(programs, 3, "--cores", str(CORES), hosts=True))
+    shared = share_directory(cluster)
     with cluster:
         client, costs = colleague(cluster, "--account", "colleague"), []
         client.directory = shared
@@ -156,7 +173,7 @@ def wide_job(programs: Path) -> Iterator[Row]:
 
 
 def many_jobs(programs: Path) -> Iterator[Row]:
-    """A job's status beside 200 running jobs, on one node."""
+    """A job's status beside 200 jobs on one node, which has pods for 120 of them."""
     with Cluster(programs, 1, "--cores", str(2 * CORES), http=True) as cluster:
         names, costs = list[str](), []
         for count in 1, RUNNING_JOBS:
@@ -166,6 +183,37 @@ def many_jobs(programs: Path) -> Iterator[Row]:
         yield Row("a status alone, ms", costs[0])
         yield Row("beside the jobs ÷ alone", costs[1] / costs[0], most=2)
         yield Row("an idle second beside them, ms", milliseconds(cluster, lambda: time.sleep(IDLE_SECONDS)) / IDLE_SECONDS)
+
+
+def snakemake(programs: Path) -> Iterator[Row]:
+    """Snakemake follows 200 running jobs, on three nodes, because one has pods for only 120."""
+    cluster = Cluster(programs, 3, "--cores", str(3 * CORES), http=True)
+    shared = share_directory(cluster)
+    (shared / "Snakefile").write_text(WORKFLOW)
+    with cluster:
+        client = colleague(cluster, "--account", "colleague")
+        libraries = ":".join(str(REPOSITORY / "clients" / name / "src") for name in ("python", "snakemake"))
+        environment = client.environment | {"COTERIE_URL": f"http://127.0.0.1:{cluster.nodes[0].http_port}", "PYTHONPATH": libraries}
+        # The jobs sleep instead of starting a Snakemake each, which would need 20 GB.
+        command = [str(SNAKEMAKE), "--executor", "coterie", "--jobs", str(RUNNING_JOBS), "--precommand", "exec sleep 900"]
+        workflow = subprocess.Popen(command, cwd=shared, env=environment, umask=0, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        try:
+            def all_run() -> bool:
+                time.sleep(2)
+                return sum(job["shards"]["running"] for job in call(cluster, "")["gathers"]) == RUNNING_JOBS
+
+            until("all jobs run", all_run, 180)
+            time.sleep(IDLE_SECONDS)
+
+            def share(node: Node) -> float:
+                return milliseconds(cluster, lambda: time.sleep(IDLE_SECONDS), nodes=[node]) / IDLE_SECONDS / 10
+
+            with ThreadPoolExecutor() as pool:
+                yield Row("% of the busiest Raft thread", max(pool.map(share, cluster.nodes)), most=10)
+                stop(workflow, signal.SIGKILL)
+                yield Row("the same without Snakemake", max(pool.map(share, cluster.nodes)))
+        finally:
+            stop(workflow, signal.SIGKILL)
 
 
 def waiting_pods(programs: Path) -> Iterator[Row]:
@@ -190,9 +238,12 @@ def waiting_pods(programs: Path) -> Iterator[Row]:
         yield Row("beside the pods ÷ alone", cost() / alone, most=2)
 
 
-PARTS: dict[str, Part] = {"cached-jobs": cached_jobs, "full-table": full_table, "wide-job": wide_job, "many-jobs": many_jobs, "waiting-pods": waiting_pods}
+PARTS: dict[str, Part] = {"cached-jobs": cached_jobs, "full-table": full_table, "wide-job": wide_job, "many-jobs": many_jobs,
+                          "snakemake": snakemake, "waiting-pods": waiting_pods}
 
 
 def main() -> int:
     options = parse_with_previous(parser_with_parts(__doc__, PARTS))
+    if "snakemake" in options.parts:
+        subprocess.run([REPOSITORY / "scripts/test-python", "--install-only"], check=True, timeout=1800)
     return report({name: PARTS[name] for name in options.parts}, options.binaries, options.previous)

@@ -28,6 +28,8 @@ _LOGS = Path(".snakemake/coterie")
 _PASSING_ERRORS = ("noCluster", "noLeader", "unavailable", "busy", "deadline", "outcomeUnknown")
 _QUOTED_BYTES = 4000
 _POLL_SECONDS = 0.5
+#: A node answers each status request on the thread that runs Raft, so many jobs are polled less often.
+_POLLS_PER_SECOND = 40
 _NOTICE_SECONDS = 10
 
 
@@ -112,6 +114,7 @@ class Executor(RemoteExecutor):
         return True
 
     async def check_active_jobs(self, active_jobs: list[SubmittedJobInfo]) -> AsyncIterator[SubmittedJobInfo]:
+        self.next_seconds_between_status_checks = max(_POLL_SECONDS, len(active_jobs) / _POLLS_PER_SECOND)
         is_reachable = True
         for info in active_jobs:
             try:
