@@ -96,6 +96,8 @@ extension NodeCore {
             return .success(["ids": .strings(filter.owner == nil ? [] : gathers(filter).jobs.map(\.id))])
         case .leaf(let pod, let id): return found(leafDocument(pod, of: id), "gather \(id)")
         case .gather(let id): return found(gatherDocument(id), "gather \(id)")
+        case .attemptHistory(let id, let withLogs):
+            return found(historyDocument(id, withLogs: withLogs), "gather \(id)")
         case .scatterRevision(let id):
             return .success(["revision": state.scatter[id].map { JSONValue($0.revision) } ?? .null])
         case .scatterRecord(let id, let segments, let batches):

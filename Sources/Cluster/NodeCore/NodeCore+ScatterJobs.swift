@@ -194,6 +194,11 @@ extension NodeCore {
         return .object(members)
     }
 
+    func historyDocument(_ id: String, withLogs: Bool) -> JSONValue? {
+        guard let job = state.scatter[id], !job.isDeleted else { return nil }
+        return ["history": .string(Base64.encode((withLogs ? job.history : job.history.withoutLogs).encoded))]
+    }
+
     /// A ``ScatterJobUpdate``; nil for an unknown job.
     func scatterRecord(_ id: String, segments: Int, batches: Int) -> JSONValue? {
         guard let job = state.scatter[id] else { return nil }

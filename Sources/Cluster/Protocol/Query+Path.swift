@@ -59,6 +59,7 @@ extension Query {
         case .attempts(let id, let after, let isLocal): join("attempts", id, "\(after)", isLocal ? "here" : nil)
         case .runningErrors(let id): join("running-errors", id)
         case .shardTimings(let id): join("shard-timings", id)
+        case .attemptHistory(let id, let withLogs): join("attempt-history", id, withLogs ? "logs" : nil)
         case .scatterRevision(let id): join("scatter", id)
         case .scatterRecord(let id, let segments, let batches): join("scatter", id, "\(segments)", "\(batches)")
         case .ownArchive(let digest): join("own-archive", digest)
@@ -153,6 +154,8 @@ extension Query {
             natural(1).map { .attempts(gather: name, after: $0, isLocal: rest.count == 3) }
         case ("running-errors", 1): .runningErrors(gather: name)
         case ("shard-timings", 1): .shardTimings(gather: name)
+        case ("attempt-history", 1...2) where rest.count == 1 || rest[1] == "logs":
+            .attemptHistory(name, withLogs: rest.count == 2)
         case ("scatter", 1): .scatterRevision(name)
         case ("scatter", 3):
             UInt32(rest[1]).flatMap { segments in

@@ -135,4 +135,6 @@ public enum FeatureLevel {
     public static let renewCommand: Int = 7
     /// A job's record says whether its owner may not have seen the result that was delivered.
     public static let skimmedResults: Int = 7
+    /// A job's record keeps its slow attempts.
+    public static let attemptHistory: Int = 7
 }

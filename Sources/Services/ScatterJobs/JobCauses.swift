@@ -93,6 +93,7 @@ extension ScatterJobUpdate {
         plain.job.end.setupOutput = ""
         plain.job.cacheDifference = ""
         plain.job.provenance = nil
+        plain.job.history = .absent
         plain.job.pipelineFields = .absent
         if let error = job.provenance?.labelledError, !error.isEmpty { plain.job.end.failure?.error = error }
         var members: JSONMembers = .pairs(["update": .string(Base64.encode(plain.encoded))])
@@ -102,6 +103,7 @@ extension ScatterJobUpdate {
         members.text("setupOutput", unlessEmpty: job.end.setupOutput)
         members.text("cacheDifference", unlessEmpty: job.cacheDifference)
         members.text("provenance", job.provenance.map { Base64.encode($0.encoded) })
+        if job.history.restarts > 0 { members.value("restarts", JSONValue(job.history.restarts)) }
         if job.pipelineFields != .absent { members.text("pipeline", Base64.encode(job.pipelineFields.encoded)) }
         return .object(members)
     }
@@ -118,6 +120,7 @@ extension ScatterJobUpdate {
         job.status.stoppedAttempts = StoppedAttempts(document: document["stoppedAttempts"])
         job.status.unfitNodes = document["unfitNodes"]?.arrayValue?.map(UnfitNode.init(document:)) ?? []
         job.end.setupOutput = document["setupOutput"]?.stringValue ?? ""
+        job.history.restarts = Int(clamping: document["restarts"]?.intValue ?? 0)
         job.cacheDifference = document["cacheDifference"]?.stringValue ?? ""
         let provenance: [UInt8]? = document["provenance"]?.stringValue.flatMap { Base64.decode($0) }
         job.provenance = provenance.flatMap { try? JobProvenance(encoded: $0) }

@@ -70,6 +70,8 @@ extension ScatterJob {
         members.text("workerImage", unlessEmpty: image.identity)
         members.text("account", unlessEmpty: sharedDirectory?.account ?? "")
         members.text("templateChecksum", leafPod?.templateChecksum)
+        members.value("restarts", history.summary)
+        if history.attempts.contains(where: { $0.state != .running }) { members.value("hasHistory", true) }
         members += status.explanations + jobs.chainMembers(of: self)
         if reusedCount == 0 { members.text("cacheDifference", unlessEmpty: cacheDifference) }
         if state.isTerminal, hasReleasedResults { members.value("resultsRemoved", true) }

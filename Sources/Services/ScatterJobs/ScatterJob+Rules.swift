@@ -26,6 +26,7 @@ extension ScatterJob {
             status.directShards = 0
             return .created([UInt64(epoch)])
         case .commit(let commit): return take(commit)
+        case .noteAttempts(let epoch, let notes): return epoch == self.epoch ? take(notes, now: now) : isFenced
         case .resume: return resume(now: now)
         case .pin(let image): return pin(to: image, now: now)
         case .finish(let epoch, let end):
@@ -74,6 +75,7 @@ extension ScatterJob {
         status.runningShards = []
         status.waitingCause = nil
         if end.state == .succeeded || end.state == .partial { status.noteMergeSucceeded() }
+        cancelRunningAttempts(now: now)
         return .done
     }
 
@@ -163,6 +165,7 @@ extension ScatterJob {
             }
         }
         for batch in commit.batches { append(batch) }
+        if !commit.batches.isEmpty { forgetFinishedAttempts() }
         refer(to: commit.referred)
         if !commit.batches.isEmpty { rootFailures = 0 }
         if !commit.failures.isEmpty { failures = ScatterJob.bounded(failures + commit.failures) }

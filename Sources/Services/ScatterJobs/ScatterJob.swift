@@ -85,6 +85,8 @@ public struct ScatterJob: TaggedRecord, Sendable {
     public internal(set) var inheritedHeader: [Blob] = []
     public var retention: JobRetention = .absent
     public var image: JobImage = .absent
+    /// A follower's copy has only ``AttemptHistory/restarts``.
+    public var history: AttemptHistory = .absent
 
     // The shard sets and the output size, which are derived from `results`.
     public private(set) var done = ShardSet()
@@ -139,6 +141,7 @@ public struct ScatterJob: TaggedRecord, Sendable {
         field(141, &inheritedHeader)
         field(142, &retention)
         field(143, &image)
+        field(150, &history)
     }
 
     public var state: GatherState { end.state }

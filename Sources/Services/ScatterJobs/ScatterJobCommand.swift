@@ -14,6 +14,8 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         case claim
         case commit(Commit)
         case finish(epoch: Int, JobEnd)
+        /// From the root: slow attempts that have begun or ended.
+        case noteAttempts(epoch: Int, [SlowAttempt])
         /// Runs an ended job's missing shards, and its merge, again.
         case retry(Retry)
         /// From the client of a job that was cancelled because that client was gone: runs the job again.
@@ -204,6 +206,7 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         switch action {
         case .handOver, .release: FeatureLevel.clusterRoom
         case .resume: FeatureLevel.resumedJobs
+        case .noteAttempts: FeatureLevel.attemptHistory
         case .skim: FeatureLevel.skimmedResults
         case .pin: FeatureLevel.workerImages
         case .create(let job) where job.image != .absent: FeatureLevel.workerImages
@@ -242,7 +245,8 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         switch action {
         case .create(let job) where job.rootPod != nil || job.leafPod != nil:
             [.pods] + [job.rootPod, job.leafPod].flatMap { $0?.claims ?? [] }
-        case .create, .feed, .claim, .commit, .finish, .resume, .deliver, .skim: [.gather(id, reports: true)]
+        case .create, .feed, .claim, .commit, .finish, .resume, .deliver, .skim, .noteAttempts:
+            [.gather(id, reports: true)]
         case .retry: [.pods]
         case .rootFailed, .nodeEnded, .reclaim, .relocate, .handOver, .release, .pin: [.admin]
         }
@@ -274,6 +278,7 @@ extension ScatterJobCommand.Action: TaggedValue {
         case .resume: put(23)
         case .pin(let image): put(24, image)
         case .skim(let position, let run): put(25, position, run)
+        case .noteAttempts(let epoch, let notes): put(26, epoch, notes)
         }
     }
 
@@ -299,6 +304,7 @@ extension ScatterJobCommand.Action: TaggedValue {
         case 23: self = .resume
         case 24: self = .pin(try .init(reading: &reader))
         case 25: self = .skim(position: try .init(reading: &reader), run: try .init(reading: &reader))
+        case 26: self = .noteAttempts(epoch: try .init(reading: &reader), try .init(reading: &reader))
         default: throw .invalid(at: at, what: "command for a scatter job")
         }
     }

@@ -281,6 +281,10 @@ public struct ScatterJobMachine: Sendable {
             precondition(job.state != .succeeded || job.inputEnded && job.done.covers(0..<job.shardCount))
             precondition(job.deadline.map { $0 >= nextDeadline ?? .max } ?? true)
             precondition(job.progress(now: job.endedAt).isConsistent)
+            precondition(
+                job.history.attempts.allSatisfy {
+                    $0.state != .running || !job.state.isTerminal && $0.run == job.run && !job.done.contains($0.shard)
+                }, "only an unfinished shard has a running attempt")
         }
     }
 }

@@ -56,6 +56,7 @@ import Testing
         let usage: [Query] = [
             .usage(UsageQuery(.gather(name), node: name)), .usage(UsageQuery(.history, isLocal: true)),
             .usage(UsageQuery()), .queueHistory(name), .queueHistory(nil), .runningErrors(gather: name),
+            .attemptHistory(name, withLogs: false), .attemptHistory(name, withLogs: true),
             .shardTimings(gather: name), .leaf(name, gather: name),
         ]
         for query in queries + notices + usage { #expect(try Query(path: query.path) == query) }

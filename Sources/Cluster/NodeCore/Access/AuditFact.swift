@@ -107,7 +107,8 @@ public struct AuditFact: Hashable, Sendable {
         case .retry: ("gather.retry", command.id, true)
         case .resume: ("gather.resume", command.id, true)
         case .finish: ("gather.finish", command.id, true)
-        case .feed, .claim, .commit, .deliver, .skim, .rootFailed, .nodeEnded, .reclaim, .relocate, .handOver, .release,
+        case .feed, .claim, .commit, .noteAttempts, .deliver, .skim, .rootFailed, .nodeEnded, .reclaim, .relocate,
+            .handOver, .release,
             .pin:
             ("gather.report", command.id, false)
         }

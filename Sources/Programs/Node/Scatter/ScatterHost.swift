@@ -208,7 +208,8 @@ extension Agent {
         // List no members, because clients of a pool cannot use the node's own address.
         case .query(.members): return .success((["members": []] as JSONValue).utf8)
         case .query(.gathers), .query(.gather), .query(.scatterRevision), .query(.scatterRecord), .query(.pods),
-            .query(.pod), .query(.status), .query(.selectedGathers), .query(.ownGathers), .query(.leaf):
+            .query(.pod), .query(.status), .query(.selectedGathers), .query(.ownGathers), .query(.leaf),
+            .query(.attemptHistory):
             return nil
         case .command(let command):
             switch command {

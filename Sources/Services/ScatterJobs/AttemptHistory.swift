@@ -1,0 +1,164 @@
+// The slow attempts of a job that run, or have ended without a result. It is part of the replicated record, so it outlives
+// the root and needs no room in the content store. Followers of the job read it only when they need it.
+import Model
+import Scheduling
+import Wire
+
+public struct AttemptHistory: TaggedRecord, Sendable {
+    /// Limits of the ended attempts. The latest attempt of an unfinished shard is exempt, because the next takes its number from it.
+    static let perShard: Int = 5
+    static let perJob: Int = 100
+    /// Limits of all attempts.
+    static let entries: Int = 8_192
+    static let logBytes: Int = 64 << 10
+    public static let perCommand: Int = 500
+
+    /// In the order in which they were first noted.
+    public private(set) var attempts: [SlowAttempt] = []
+    /// How often a shard has started over after a noted attempt.
+    public internal(set) var restarts: Int = 0
+    /// The number of ended attempts that the limits have removed.
+    public private(set) var omitted: Int = 0
+
+    public init() {}
+    public static var absent: AttemptHistory { AttemptHistory() }
+
+    public mutating func fields(_ field: inout FieldCoder) {
+        field(1, &attempts)
+        field(2, &restarts)
+        field(3, &omitted)
+    }
+
+    public var ended: [SlowAttempt] { attempts.filter { $0.state != .running } }
+
+    /// The highest noted number of each shard in this run.
+    public func numbers(inRun run: Int) -> [Int: Int] {
+        Dictionary(attempts.filter { $0.run == run }.map { ($0.shard, $0.number) }, uniquingKeysWith: max)
+    }
+
+    public var withoutLogs: AttemptHistory {
+        var plain: AttemptHistory = self
+        for at in attempts.indices { (plain.attempts[at].output, plain.attempts[at].standardError) = ("", "") }
+        return plain
+    }
+
+    /// The ended attempts, as the HTTP API gives them.
+    public var document: JSONValue { ["attempts": .array(ended.map(\.document)), "omitted": JSONValue(omitted)] }
+
+    /// The member `restarts` of a job's public document.
+    var summary: JSONValue? {
+        guard restarts > 0 else { return nil }
+        return ["count": JSONValue(restarts), "last": JSONValue(attempts.last { $0.restart == restarts }?.restartText)]
+    }
+
+    /// A note replaces an earlier one of its attempt, which may even run again if its leaf has returned.
+    /// - Parameter isOver: whether the job has ended. That is then why its attempts ended, and a note adds only the log.
+    fileprivate mutating func take(_ notes: [SlowAttempt], now: UInt64, done: ShardSet, isOver: Bool) {
+        var positions = [SlowAttempt.ID: Int](attempts.indices.map { (attempts[$0].id, $0) }) { $1 }
+        for var note in notes.map(\.bounded) {
+            let at: Int? = positions[note.id]
+            if let at, note.logSize == 0 {
+                (note.output, note.standardError) = (attempts[at].output, attempts[at].standardError)
+            }
+            if isOver || note.state == .running && done.contains(note.shard) {
+                if let at { (attempts[at].output, attempts[at].standardError) = (note.output, note.standardError) }
+                continue
+            }
+            (note.restart, note.notedAt) = (0, now)
+            if let at, attempts[at].startedAt < note.startedAt {
+                note.milliseconds = min(note.milliseconds + note.startedAt - attempts[at].startedAt, 1 << 40)
+                note.startedAt = attempts[at].startedAt
+            }
+            if note.startsOver, let at { note.restart = attempts[at].restart }
+            if note.startsOver, note.restart == 0 {
+                restarts += 1
+                note.restart = restarts
+            }
+            if let at {
+                attempts[at] = note
+            } else if attempts.count < AttemptHistory.entries {
+                positions[note.id] = attempts.count
+                attempts.append(note)
+            }
+        }
+    }
+
+    /// Removes what exceeds the limits. Attempts that were merely cancelled go first, because they explain nothing.
+    fileprivate mutating func trim(run: Int, isSettled: (Int) -> Bool) {
+        let numbers: [Int: Int] = numbers(inRun: run)
+        let removable: [Int] = attempts.indices.filter {
+            let attempt: SlowAttempt = attempts[$0]
+            let isNeeded: Bool =
+                attempt.run == run && attempt.number == numbers[attempt.shard] && !isSettled(attempt.shard)
+            return attempt.state != .running && !isNeeded
+        }
+        var removed: Set<Int> = []
+        for (_, own) in Dictionary(grouping: attempts.indices, by: { attempts[$0].shard })
+        where own.count > AttemptHistory.perShard {
+            // A shard keeps its first attempt, which is often the longest.
+            removed.formUnion(own.dropFirst().filter(removable.contains).prefix(own.count - AttemptHistory.perShard))
+        }
+        let rest: [Int] = leastTellingFirst(removable.filter { !removed.contains($0) })
+        removed.formUnion(rest.dropLast(AttemptHistory.perJob))
+        omitted += removed.count
+        attempts = attempts.indices.filter { !removed.contains($0) }.map { attempts[$0] }
+        var excess: Int = attempts.reduce(-AttemptHistory.logBytes) { $0 + $1.logSize }
+        for at in excess > 0 ? leastTellingFirst(Array(attempts.indices)) : [] where excess > 0 {
+            excess -= attempts[at].logSize
+            (attempts[at].output, attempts[at].standardError) = ("", "")
+        }
+    }
+
+    private func leastTellingFirst(_ positions: [Int]) -> [Int] {
+        func tells(_ at: Int) -> Bool { ![.running, .cancelled].contains(attempts[at].state) }
+        return positions.filter { !tells($0) } + positions.filter(tells)
+    }
+
+    fileprivate mutating func forgetRunning(of shards: ShardSet) {
+        attempts.removeAll { $0.state == .running && shards.contains($0.shard) }
+    }
+
+    fileprivate mutating func cancelRunning(because reason: String, now: UInt64) {
+        for at in attempts.indices where attempts[at].state == .running {
+            (attempts[at].state, attempts[at].error) = (.cancelled, reason)
+            attempts[at].milliseconds += now - min(now, attempts[at].notedAt)
+        }
+    }
+}
+
+extension ScatterJob {
+    /// Also takes the notes of a job that has ended, because its root learns of a cancellation only afterwards.
+    mutating func take(_ notes: [SlowAttempt], now: UInt64) -> SchedulingResult {
+        guard notes.count <= AttemptHistory.perCommand,
+            notes.allSatisfy({ $0.run == run && $0.shard < shardCount && $0.number <= UInt32.max })
+        else { return invalid("attempt") }
+        var changed: AttemptHistory = history
+        changed.take(notes, now: now, done: done, isOver: state.isTerminal)
+        changed.trim(run: run, isSettled: hasNoFurtherAttempt)
+        guard changed != history else { return .unchanged }
+        history = changed
+        return .done
+    }
+
+    /// Call this when results have been committed.
+    mutating func forgetFinishedAttempts() {
+        guard !history.attempts.isEmpty else { return }
+        var changed: AttemptHistory = history
+        changed.forgetRunning(of: done)
+        changed.trim(run: run, isSettled: hasNoFurtherAttempt)
+        history = changed
+    }
+
+    /// Call this when the job has ended.
+    mutating func cancelRunningAttempts(now: UInt64) {
+        guard !history.attempts.isEmpty else { return }
+        let reason: String = state == .cancelled ? "the job was cancelled" : "the job ended"
+        var changed: AttemptHistory = history
+        changed.cancelRunning(because: reason, now: now)
+        changed.trim(run: run, isSettled: hasNoFurtherAttempt)
+        history = changed
+    }
+
+    /// A job that has lost its client may continue in the same run.
+    private func hasNoFurtherAttempt(_ shard: Int) -> Bool { state.isTerminal && !hasLostClient || isSettled(shard) }
+}
