@@ -165,6 +165,12 @@ public final class JobHandle {
         return outline
     }
 
+    /// The slow attempts with their logs. Empty for a job whose cluster may be too old for the query.
+    public func history() async throws(CoterieError) -> AttemptHistory {
+        guard job.createdAtLevel >= FeatureLevel.attemptHistory else { return .absent }
+        return try await repeating(within: timeout) { () throws(CoterieError) in try await backend.history() }
+    }
+
     private func update(segments: Int, batches: Int) async throws(CoterieError) -> ScatterJobUpdate {
         let update = try await repeating(within: timeout) { () throws(CoterieError) in
             try await backend.update(segments: segments, batches: batches)

@@ -15,6 +15,7 @@ public protocol ScatterBackend: AnyObject {
     /// has.
     func update(segments: Int, batches: Int) async throws(CoterieError) -> ScatterJobUpdate
     func content(_ request: ContentRequest) async throws(CoterieError) -> [UInt8]
+    func history() async throws(CoterieError) -> AttemptHistory
     /// Calls back with the record's revision soon after it changes. Changes may be missed.
     func watch(_ onChange: @escaping (Int?) -> Void)
     /// Calls `onUpdate` with the whole record soon after each change, until `onUpdate` returns false or the watch
@@ -27,6 +28,13 @@ public protocol ScatterBackend: AnyObject {
 
 extension ScatterBackend {
     public var lastOutage: MonotonicTime? { nil }
+
+    /// A backend in this process leaves the history in its updates.
+    public func history() async throws(CoterieError) -> AttemptHistory {
+        var job = ScatterJob.absent
+        try await update(segments: Int(UInt32.max), batches: Int(UInt32.max)).apply(to: &job)
+        return job.history
+    }
 
     public func watchRecord(_ onUpdate: @escaping (ScatterJobUpdate) -> Bool, onEnd: @escaping () -> Void) { onEnd() }
 }
@@ -74,6 +82,10 @@ public final class ClusterBackend: ScatterBackend {
 
     public func content(_ request: ContentRequest) async throws(CoterieError) -> [UInt8] {
         try await store.send(request.encoded, attachment: request.bytes)
+    }
+
+    public func history() async throws(CoterieError) -> AttemptHistory {
+        try await client.history(of: id, withLogs: true)
     }
 
     public func watch(_ onChange: @escaping (Int?) -> Void) {

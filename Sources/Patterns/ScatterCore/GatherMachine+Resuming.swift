@@ -19,6 +19,7 @@ extension GatherMachine {
         counts.hedged = job.status.hedged
         for share in job.status.nodes { doneByNode[share.node] = share.done }
         fitness.nodes = job.status.unfitNodes.filter(\.isProven)
+        earlierAttempts = job.history.numbers(inRun: job.run)
         follow(job, now: now)
         if job.hasFailedFast { abort() }
     }
@@ -36,6 +37,11 @@ extension GatherMachine {
                 settle(shard, as: state, isAnnounced: false)
             } else {
                 addShard()
+                guard !earlierAttempts.isEmpty, let number = earlierAttempts.removeValue(forKey: shard) else {
+                    continue
+                }
+                shards[shard].attempts = UInt32(clamping: number)
+                if !shards[shard].isFresh { scheduleRetry(shard, due: now) }
             }
         }
         if job.hasAllRunnable { endInput(now: now) } else { assign(now) }

@@ -113,6 +113,8 @@ public struct GatherMachine: Sendable {
     /// The leaves that have open requests for shards, in the order of their requests.
     var waiting: [LeafID] = []
     var nextAttempt: UInt64 = 1
+    /// For the slow shards that have not been added yet: the number of their last attempt under an earlier root.
+    var earlierAttempts: [Int: Int] = [:]
     var durations = DurationHistogram()
     /// The longest of the `durations`.
     var longestDuration: TimeSpan = .zero

@@ -21,6 +21,10 @@ extension RootMachine {
         let number: Int
         var label: String
         var stage: Stage
+        var startedAt: MonotonicTime
+        /// Why the plan has cancelled the attempt, and the end of a failed attempt's standard error.
+        var cancellation: CancelReason?
+        var standardError: String = ""
         var inputBytes: UInt64 = 0
         /// The size of the body that the driver keeps.
         var bodyBytes: Int = 0
@@ -64,7 +68,7 @@ extension RootMachine {
         }
         // A leaf that has made no progress for the grace period may lose each connection to its own result.
         if outages.contains(links[at].pod), !outages.isOverdue(links[at].pod) { plan.survived(shard: shard) }
-        begin(grant)
+        begin(grant, now: now)
         send(.adopted(old, as: grant.attempt), to: leaf)
         effects.append(.describeInput(grant.attempt, shard: shard))
     }
@@ -82,11 +86,13 @@ extension RootMachine {
     mutating func started(_ id: AttemptID, at: Int, now: MonotonicTime) {
         guard let index = index(of: id, from: links[at].id), case .queued = attempts.values[index].stage else { return }
         attempts.values[index].stage = .running
+        attempts.values[index].startedAt = now
         let attempt: Attempt = attempts.values[index]
         let grant = ShardGrant(
             leaf: attempt.leaf, attempt: id, shard: attempt.shard, number: attempt.number, isHedge: false)
         record(.began(grant, node: attempt.node, pod: links[at].pod))
         record(.sized(id, inputBytes: attempt.inputBytes))
+        noteStart(of: id, isHedge: false, now: now)
         review(now: now)
         plan.started(id, now: now)
     }
@@ -137,6 +143,7 @@ extension RootMachine {
     public mutating func standardErrorRead(_ bytes: [UInt8], of id: AttemptID, now: MonotonicTime) {
         guard case .reported(let outcome, let facts)? = attempts[id]?.stage else { return }
         let text = String(ending: bytes, limit: GatherFailure.standardErrorBytes)
+        if outcome.verdict != .done { attempts[id]?.standardError = text }
         conclude(id, outcome, facts, standardError: text, now: now)
     }
 
@@ -154,31 +161,38 @@ extension RootMachine {
     mutating func carryOut(_ decision: GatherEffect, now: MonotonicTime) {
         switch decision {
         case .give(let grant):
-            begin(grant)
+            begin(grant, now: now)
             if let at = position(of: grant.leaf) { enqueue(.shard(grant, total: plan.total), at: at) }
         case .cancel(let leaf, let attempt, let reason):
             record(.cancelled(attempt, reason))
+            attempts[attempt]?.cancellation = reason
             if let at = position(of: leaf) { cancel(attempt, at: at, grace: RootMachine.grace(for: reason), now: now) }
         case .recall(let leaf): if position(of: leaf) != nil { send(.recall, to: leaf) }
         case .accept(let shard, let id):
             forgetFailure(of: shard)
             accept(id)
-        case .discard(let id): discard(id)
+        case .discard(let id): discard(id, now: now)
         case .gaveUp(let failure, let outcome): giveUp(failure, outcome)
-        case .settled(let shard, _): forgetFailure(of: shard)
+        case .settled(let shard, let state):
+            forgetFailure(of: shard)
+            noteEnd(ofShard: shard, state, now: now)
         case .setupFailed: if let failedSetup { fail(by: failedSetup, now: now) }
-        case .finished: effects.append(.endResults)
+        case .finished:
+            sendNotes()
+            effects.append(.endResults)
         }
     }
 
-    private mutating func begin(_ grant: ShardGrant) {
+    private mutating func begin(_ grant: ShardGrant, now: MonotonicTime) {
         let at: Int? = position(of: grant.leaf)
         let node: String = at.map { links[$0].node } ?? ""
         attempts[grant.attempt] = Attempt(
             leaf: grant.leaf, node: node, shard: grant.shard, number: grant.number,
             label: ShardResult.label(of: grant.shard, in: spec, grid: grid, beginning: []),
-            stage: grant.isQueued ? .queued : .running)
-        if !grant.isQueued { record(.began(grant, node: node, pod: at.map { links[$0].pod } ?? "")) }
+            stage: grant.isQueued ? .queued : .running, startedAt: now)
+        guard !grant.isQueued else { return }
+        record(.began(grant, node: node, pod: at.map { links[$0].pod } ?? ""))
+        noteStart(of: grant.attempt, isHedge: grant.isHedge, now: now)
     }
 
     private mutating func accept(_ id: AttemptID) {
@@ -194,9 +208,10 @@ extension RootMachine {
         deliver(FinishedShard(head: head, body: body, outcome: .done(holder: attempt.leaf, id)))
     }
 
-    private mutating func discard(_ id: AttemptID) {
+    private mutating func discard(_ id: AttemptID, now: MonotonicTime) {
         record(.ended(id, isAccepted: false))
         guard let attempt = attempts.removeValue(forKey: id) else { return }
+        noteEnd(of: attempt, now: now)
         var failed = FailedAttempt(label: attempt.label)
         // Keep the body only if the attempt failed and its body arrived completely. An attempt that was cut off, or
         // that succeeded too late, has nothing to report.

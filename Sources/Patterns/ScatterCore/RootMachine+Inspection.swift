@@ -16,6 +16,7 @@ extension RootMachine {
                 return InspectedShard(leaf: isInspectable(leaf) ? leaf : nil, presumed: presumed)
             }
             effects.append(.inspect(request, shards, client: sender))
+        case .answer(let answer) where answer.serial == RootMachine.samplingSerial: noteLogs(answer.running)
         case .answer(var answer):
             for index in answer.running.indices {
                 answer.running[index].node = links[at].node
@@ -36,7 +37,7 @@ extension RootMachine {
         }
     }
 
-    private func isInspectable(_ leaf: LeafID) -> Bool {
+    func isInspectable(_ leaf: LeafID) -> Bool {
         position(of: leaf).map { links[$0].peer.knowsInspection } ?? false
     }
 

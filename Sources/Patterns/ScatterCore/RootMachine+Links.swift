@@ -140,6 +140,8 @@ extension RootMachine {
                 send(.alive, to: leaf)
             }
         }
+        reviewSlowAttempts(now: now)
+        sendNotes()
         if phase != .dispatching { review(now: now) }
     }
 

@@ -69,6 +69,7 @@ public struct RootMachine {
     var attempts: [AttemptID: Attempt] = [:]
     /// The last failed attempt of each shard that is not settled yet.
     var lastFailures: [Int: FailedAttempt] = [:]
+    var notes: AttemptNotes
     /// The first setup failure. It is kept while other nodes try the setup, and fails the job if none succeeds.
     var failedSetup: LeafFailure?
     private var abort: Abort?
@@ -90,6 +91,7 @@ public struct RootMachine {
         grid = job.spec.grid.isEmpty ? nil : try? Grid(job.spec.grid)
         opensAt = now + (epoch - job.run > 1 ? RootMachine.adoptionTime : .zero)
         hasFiles = job.isOpen
+        notes = AttemptNotes(job, isReplicated: settings.isReplicated)
         var plan = GatherMachine(claiming: job, elapsed: elapsed, observesFitness: settings.isPlacedByLeader, now: now)
         var lastLink: UInt64 = 0
         func newLeaf() -> LeafID {
@@ -241,6 +243,7 @@ public struct RootMachine {
             for decision in decisions { carryOut(decision, now: now) }
         }
         awaitsEndOfTurn = false
+        sendNotes()
         if needsPlacement, case .idle(let until) = placementRead, until <= now {
             placementRead = .pending(since: now)
             effects.append(.readPlacement)

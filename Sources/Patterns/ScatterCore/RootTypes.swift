@@ -15,6 +15,8 @@ public struct RootSettings: Sendable {
     public var resultLimit: (bytes: Int, blobs: Int)
     /// A leaf fetches an input of at least this size from the content store itself.
     public var largeShardBytes: UInt64
+    /// The milliseconds since 1970 at which the monotonic clock was zero.
+    public var wallOffset: Int64 = 0
 
     public init(
         node: String, isReplicated: Bool, isPlacedByLeader: Bool, leafSilence: TimeSpan,
@@ -140,6 +142,8 @@ public enum RootEffect: Equatable, Sendable {
     /// Commit the root's status without the usual delay, because the leader must act on it.
     case reportStatus
     case record(AttemptEvent)
+    /// Commit these for the job's history, in order.
+    case noteAttempts([SlowAttempt])
     /// Answered by ``RootMachine/describe(_:input:)``, unless the input cannot be read.
     case describeInput(AttemptID, shard: Int)
     /// Answered by ``RootMachine/placementRead(_:now:)``.

@@ -1,6 +1,5 @@
 // Sends the new lines of the ``GatherAttemptRecord`` to the root's own node, a few times a second.
 import EventLoop
-import Glibc
 import Model
 
 final class AttemptRecorder {
@@ -16,12 +15,9 @@ final class AttemptRecorder {
     private var isWanted = true
     private let wasTold = LoopCondition()
 
-    init(loop: EventLoop, gather: String, transport: any GatherTransport) {
+    init(loop: EventLoop, gather: String, transport: any GatherTransport, wallTime: Int64) {
         (self.loop, self.gather, self.transport, timer) = (loop, gather, transport, LoopTimer(loop: loop))
-        var clock = timespec()
-        clock_gettime(CLOCK_REALTIME, &clock)
-        record = GatherAttemptRecord(
-            now: loop.now, milliseconds: Int64(clock.tv_sec) * 1_000 + Int64(clock.tv_nsec) / 1_000_000)
+        record = GatherAttemptRecord(now: loop.now, milliseconds: wallTime)
     }
 
     func tellSoon() {

@@ -1,6 +1,7 @@
 // Drives ``RootMachine``: passes it the messages of leaves and the time, and carries out its effects. It keeps the bodies
 // of results until the machine hands them to the ``ResultWriter`` or the ``DirectBroker``.
 import EventLoop
+import Glibc
 import Model
 import PatternKit
 import ScatterClient
@@ -21,6 +22,7 @@ final class Dispatcher {
     private let transport: any GatherTransport
     private let writer: ResultWriter
     private let recorder: AttemptRecorder
+    private let history: HistoryWriter
     private lazy var inspector: Inspector = Inspector(loop: loop)
     private var links: [LeafID: LeafLink] = [:]
     private var bodies: [AttemptID: ResultBuffer] = [:]
@@ -30,7 +32,7 @@ final class Dispatcher {
 
     init(
         _ handle: JobHandle, writer: ResultWriter, elapsed: TimeSpan, options: GatherRootOptions, scratch: String,
-        transport: any GatherTransport, legacy: LegacyClients?
+        transport: any GatherTransport, legacy: LegacyClients?, earlier: AttemptHistory
     ) {
         self.handle = handle
         self.writer = writer
@@ -40,12 +42,19 @@ final class Dispatcher {
         loop = handle.loop
         epoch = writer.epoch
         input = InputReader(handle)
-        let settings = RootSettings(
+        var settings = RootSettings(
             node: options.node, isReplicated: legacy == nil, isPlacedByLeader: options.isPlacedByLeader,
             leafSilence: options.leafSilence, resultLimit: (ResultWriter.resultLimit, ResultWriter.blobLimit),
             largeShardBytes: UInt64(InputReader.largeShardBytes))
-        root = RootMachine(settings, job: handle.job, epoch: epoch, elapsed: elapsed, now: loop.now)
-        recorder = AttemptRecorder(loop: loop, gather: handle.id, transport: transport)
+        var clock = timespec()
+        clock_gettime(CLOCK_REALTIME, &clock)
+        let wallTime: Int64 = Int64(clock.tv_sec) * 1_000 + Int64(clock.tv_nsec) / 1_000_000
+        settings.wallOffset = wallTime - (loop.now - .zero).milliseconds
+        var job: ScatterJob = handle.job
+        job.history = earlier
+        history = HistoryWriter(handle, epoch: epoch)
+        root = RootMachine(settings, job: job, epoch: epoch, elapsed: elapsed, now: loop.now)
+        recorder = AttemptRecorder(loop: loop, gather: handle.id, transport: transport, wallTime: wallTime)
         alarm = LoopTimer(loop: loop)
         beat = LoopTimer(loop: loop)
         writer.status = { [weak self] in self?.status ?? RootStatus() }
@@ -90,13 +99,28 @@ final class Dispatcher {
             guard let self, root.plan.state == .succeeded, handle.job.spec.merge == nil, legacy == nil else {
                 return false
             }
-            await recorder.flush()
+            await flushRecords()
             return true
         }
         try await writer.run()
         change { root, _ in root.dismissLeaves() }
-        await recorder.flush()
+        await flushRecords()
         return root.end(of: handle.job)
+    }
+
+    private func flushRecords() async {
+        await recorder.flush()
+        await history.flush(within: .seconds(2))
+    }
+
+    /// Stores the logs of the slow attempts that still run, and then calls back; at once if there are none.
+    func saveLogs(then: @escaping () -> Void) {
+        change { $0.saveLogs(now: $1) }
+        guard !history.isIdle else { return then() }
+        loop.spawn { [history] in
+            await history.flush(within: .milliseconds(500))
+            then()
+        }
     }
 
     /// Fails the job as a whole. What is finished is still committed.
@@ -164,6 +188,7 @@ final class Dispatcher {
         case .inspected(let answer, let leaf): inspector.answered(answer, by: leaf)
         case .reportStatus: writer.tellStatusSoon()
         case .record(let event): recorder.record.note(event, now: loop.now)
+        case .noteAttempts(let notes): history.add(notes)
         case .describeInput(let attempt, let shard):
             loop.spawn { [self] in
                 guard let found = try? await find(shard).input else { return }

@@ -55,7 +55,9 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
                 // The job has ended, was deleted, or has a newer root.
                 let isSuperseded = error.code == .conflict || error.code == .notFound
                 report("root: \(error)")
-                exit(isSuperseded && options.spec == nil ? 0 : 1)
+                let code: Int32 = isSuperseded && options.spec == nil ? 0 : 1
+                guard let dispatcher else { return exit(code) }
+                dispatcher.saveLogs { [self] in exit(code) }
             }
         }
     }
@@ -79,12 +81,13 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
             return
         }
         handle.watchBorrowedData()
+        let earlier: AttemptHistory = epoch - handle.job.run > 1 ? try await handle.history() : .absent
         let job = handle.job
         let elapsed = TimeSpan.milliseconds(Int64(clamping: handle.logTime - min(handle.logTime, job.startedAt)))
         let writer = ResultWriter(handle, epoch: epoch)
         let dispatcher = Dispatcher(
             handle, writer: writer, elapsed: elapsed, options: options, scratch: scratch, transport: transport,
-            legacy: legacy)
+            legacy: legacy, earlier: earlier)
         self.dispatcher = dispatcher
         if job.spec.cache {
             CacheLookup.start(for: dispatcher, writer: writer, backend: transport.backend(for: handle.id))
@@ -159,7 +162,7 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
             guard handle.job.epoch == epoch else {
                 return handle.close(CoterieError(.conflict, "gather \(handle.id) has a newer root"))
             }
-            if handle.job.state.isTerminal { return legacy == nil ? exit(0) : () }
+            if handle.job.state.isTerminal { return legacy == nil ? dispatcher.saveLogs { [self] in exit(0) } : () }
             dispatcher.follow()
         }
     }
@@ -211,8 +214,12 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
 
     public func stop(_ done: @escaping () -> Void) {
         guard let legacy, legacy.isTellingEnd, !isStopped else {
-            exit(143)
-            return done()
+            let end: () -> Void = { [self] in
+                exit(143)
+                done()
+            }
+            guard let dispatcher, !isStopped else { return end() }
+            return dispatcher.saveLogs(then: end)
         }
         legacy.stop { [self] in
             exit(0)

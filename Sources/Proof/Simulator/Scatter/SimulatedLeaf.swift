@@ -234,7 +234,9 @@ extension World {
             if code == 0 { hosts[leaf.place.host].pods?.exit(leaf.place.key, isSuccess: true) }
             end(leaf, isNoticed: true)
         case .flush, .linger, .appendInput: break
-        case .answer, .interrupt, .addFile, .furnish: throw Violation("\(leaf.pod) does \(effect) unasked")
+        // Simulated commands write no log.
+        case .answer: if let root = leaf.root { write(.inspection(.answer(.absent)), to: root.out) }
+        case .interrupt, .addFile, .furnish: throw Violation("\(leaf.pod) does \(effect) unasked")
         }
     }
 

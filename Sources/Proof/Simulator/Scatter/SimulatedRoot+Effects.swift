@@ -136,6 +136,7 @@ extension World {
         case .reportStatus: root.told.at = .zero
         case .awaitEndOfTurn: root.awaitsEndOfTurn = true
         case .wake(let time): root.wakeAt = time
+        case .noteAttempts(let notes): root.notes += notes
         case .record: break
         case .readStandardError, .direct, .answer, .inspect, .inspected:
             throw Violation("the root of gather \(root.job.id) does \(effect) unasked")

@@ -65,6 +65,8 @@ final class SimulatedRoot {
     /// The uncommitted results, by shard.
     var results: [Int: Result] = [:]
     var hasAllResults: Bool = false
+    /// The uncommitted notes about slow attempts.
+    var notes: [SlowAttempt] = []
     var awaitsEndOfTurn: Bool = false
     /// When the state machine wants to be woken, and when its next heartbeat is due, by the host's clock.
     var wakeAt: MonotonicTime?
@@ -155,6 +157,7 @@ extension World {
         // Read the job's record periodically while input still arrives, so that new input does not wait until all
         // results are committed.
         if now >= root.followAt, !root.job.inputEnded { return refresh(root) }
+        if root.commit == nil, !root.notes.isEmpty { return sendNotes(of: root) }
         if root.commit == nil { root.commit = try nextCommit(of: root) }
         if let commit = root.commit {
             send(commit, of: root)
@@ -165,6 +168,15 @@ extension World {
             }
         } else if now >= root.followAt {
             refresh(root)
+        }
+    }
+
+    private func sendNotes(of root: SimulatedRoot) {
+        let notes = Array(root.notes.prefix(AttemptHistory.perCommand))
+        ask(root.client, about: root.job, .noteAttempts(epoch: root.epoch, notes)) { result in
+            guard let result else { return }
+            guard result.error == nil else { return root.isOver = true }
+            root.notes.removeFirst(notes.count)
         }
     }
 

@@ -1,0 +1,183 @@
+// The root's notes for the job's ``AttemptHistory``. An attempt is noted once it is slow, and so is every later attempt of
+// its shard, so that the next root knows their numbers. The root samples the logs of these attempts, because a leaf that
+// is lost sends none.
+import Model
+import ScatterJobs
+
+/// The state of the notes between two inputs.
+struct AttemptNotes {
+    struct Open {
+        var attempt: SlowAttempt
+        var log: ShardActivity = .absent
+    }
+
+    /// Nil if the job's record cannot hold a history.
+    fileprivate let run: Int?
+    /// The noted attempts that run, including those of earlier roots.
+    fileprivate var open: [SlowAttempt.ID: Open] = [:]
+    /// The unfinished shards that have had a slow attempt.
+    fileprivate var slowShards: Set<Int> = []
+    fileprivate var unsent: [SlowAttempt] = []
+    fileprivate var nextRound: MonotonicTime = .zero
+    fileprivate var nextSample: MonotonicTime = .zero
+
+    init(_ job: ScatterJob, isReplicated: Bool) {
+        run = isReplicated && job.createdAtLevel >= FeatureLevel.attemptHistory ? job.run : nil
+        for attempt in job.history.attempts where attempt.run == job.run && !job.isSettled(attempt.shard) {
+            slowShards.insert(attempt.shard)
+            if attempt.state == .running { open[attempt.id] = Open(attempt: attempt) }
+        }
+    }
+
+    fileprivate func openIDs(of shard: Int) -> [SlowAttempt.ID] {
+        open.keys.filter { $0.shard == shard }.sorted { $0.number < $1.number }
+    }
+}
+
+extension RootMachine {
+    /// The root's own requests for logs have this serial number, which the driver never uses.
+    static let samplingSerial: Int = 0
+    /// New slow attempts share a commit for this long.
+    private static let roundInterval: TimeSpan = .seconds(1)
+    private static let sampleInterval: TimeSpan = .seconds(2)
+
+    private func wallTime(_ time: MonotonicTime) -> UInt64 {
+        UInt64(clamping: settings.wallOffset + (time - .zero).milliseconds)
+    }
+
+    private func noteID(of attempt: Attempt) -> SlowAttempt.ID? {
+        guard let run = notes.run, !DirectShards.numbers.contains(attempt.shard) else { return nil }
+        return SlowAttempt.ID(run: run, shard: attempt.shard, number: attempt.number)
+    }
+
+    /// Notes the attempts that have become slow, and asks their leaves for their logs.
+    mutating func reviewSlowAttempts(now: MonotonicTime) {
+        guard notes.run != nil, now >= notes.nextRound else { return }
+        notes.nextRound = now + RootMachine.roundInterval
+        let samples: Bool = now >= notes.nextSample
+        if samples { notes.nextSample = now + RootMachine.sampleInterval }
+        for (id, _, leaf) in plan.oldestAttempts(startedBy: now) {
+            guard let attempt = attempts[id], attempt.stage == .running, let key = noteID(of: attempt) else { continue }
+            let isNew: Bool = notes.open[key] == nil
+            if isNew, now - attempt.startedAt >= SlowAttempt.threshold { open(attempt, as: key, now: now) }
+            guard let known = notes.open[key], samples || isNew, isInspectable(leaf) else { continue }
+            var request = Inspection.Request()
+            var seen = ShardActivity(shard: key.shard, attempt: key.number, node: "")
+            seen.output = StreamEnd(total: known.log.output.total)
+            seen.standardError = StreamEnd(total: known.log.standardError.total)
+            (request.serial, request.shard) = (RootMachine.samplingSerial, key.shard)
+            (request.tailBytes, request.seen) = (SlowAttempt.logBytes, [seen])
+            send(.inspection(.request(request)), to: leaf)
+        }
+    }
+
+    /// Call this when an attempt starts or is adopted.
+    mutating func noteStart(of id: AttemptID, isHedge: Bool, now: MonotonicTime) {
+        guard !notes.slowShards.isEmpty, let attempt = attempts[id], notes.slowShards.contains(attempt.shard),
+            let key = noteID(of: attempt)
+        else { return }
+        for earlier in notes.openIDs(of: key.shard) where earlier.number < key.number && !isHedge && !isHeld(earlier) {
+            close(
+                earlier, as: .lost, "its node or leaf was lost, and so was the job's root", startsOver: true, now: now)
+        }
+        if notes.open[key] == nil { open(attempt, as: key, now: now) }
+    }
+
+    /// Call this after an attempt without a result has been removed.
+    mutating func noteEnd(of attempt: Attempt, now: MonotonicTime) {
+        guard attempt.stage != .queued, let key = noteID(of: attempt) else { return }
+        var outcome: AttemptOutcome?
+        if case .reported(let reported, let facts) = attempt.stage, reported.verdict != .done {
+            outcome = reported
+            if notes.open[key] == nil, facts.milliseconds >= SlowAttempt.threshold.milliseconds {
+                open(attempt, as: key, now: now)
+            }
+            if facts.errorBytes > 0 { notes.open[key]?.attempt.standardError = attempt.standardError }
+        }
+        // An attempt whose leaf has reconnected continues under another id.
+        guard notes.open[key] != nil, !isHeld(key) else { return }
+        let (state, error): (SlowAttempt.State, String) =
+            switch (attempt.cancellation, outcome) {
+            case (.timedOut?, _), (nil, .timedOut?): (.timedOut, AttemptOutcome.timedOut.text)
+            case (.superseded?, _): (.cancelled, "another attempt took its place")
+            case (.jobOver?, _): (.cancelled, plan.deadlinePassed ? "the job's deadline passed" : "cancelled")
+            case (nil, .cancelled?): (.lost, "its leaf was stopped")
+            case (nil, let outcome?): (.failed, outcome.text)
+            case (nil, nil): (.lost, "its node or leaf was lost")
+            }
+        let isOver: Bool = plan.shards[key.shard].state.isFinal
+        let hasCopy: Bool = attempts.values.contains { $0.shard == key.shard && $0.stage == .running }
+        close(key, as: state, error, startsOver: state != .cancelled && !isOver && !hasCopy, now: now)
+    }
+
+    /// Call this when a shard is final.
+    mutating func noteEnd(ofShard shard: Int, _ state: ShardState, now: MonotonicTime) {
+        guard !notes.slowShards.isEmpty, notes.slowShards.remove(shard) != nil else { return }
+        for key in notes.openIDs(of: shard) {
+            // The commit of a result removes the running attempt from the history.
+            if state == .done { notes.open[key] = nil }
+            close(
+                key, as: state == .failed ? .lost : .cancelled, "its leaf did not answer", startsOver: false, now: now)
+        }
+    }
+
+    mutating func noteLogs(_ activities: [ShardActivity]) {
+        for activity in activities {
+            let key = SlowAttempt.ID(run: notes.run ?? 0, shard: activity.shard, number: activity.attempt)
+            guard var known = notes.open[key] else { continue }
+            known.log.output.extend(by: activity.output, limit: SlowAttempt.logBytes)
+            known.log.standardError.extend(by: activity.standardError, limit: SlowAttempt.logBytes)
+            known.attempt.output = String(ending: known.log.output.bytes, limit: SlowAttempt.logBytes)
+            known.attempt.standardError = String(ending: known.log.standardError.bytes, limit: SlowAttempt.logBytes)
+            notes.open[key] = known
+        }
+    }
+
+    /// The root is about to exit, so the logs of the running attempts would be lost.
+    public mutating func saveLogs(now: MonotonicTime) {
+        let running: [SlowAttempt] = notes.open.values.map { aged($0.attempt, now: now) }
+        notes.unsent += running.sorted { ($0.shard, $0.number) < ($1.shard, $1.number) }
+        sendNotes()
+    }
+
+    mutating func sendNotes() {
+        guard !notes.unsent.isEmpty else { return }
+        effects.append(.noteAttempts(notes.unsent))
+        notes.unsent = []
+    }
+
+    private func isHeld(_ key: SlowAttempt.ID) -> Bool {
+        attempts.values.contains { $0.shard == key.shard && $0.number == key.number && $0.stage != .queued }
+    }
+
+    private func aged(_ attempt: SlowAttempt, now: MonotonicTime) -> SlowAttempt {
+        var aged: SlowAttempt = attempt
+        aged.milliseconds = wallTime(now) - min(wallTime(now), attempt.startedAt)
+        return aged
+    }
+
+    private mutating func open(_ attempt: Attempt, as key: SlowAttempt.ID, now: MonotonicTime) {
+        let slow = SlowAttempt(key, node: attempt.node, startedAt: wallTime(attempt.startedAt))
+        notes.open[key] = AttemptNotes.Open(attempt: slow)
+        notes.slowShards.insert(key.shard)
+        notes.unsent.append(aged(slow, now: now))
+    }
+
+    private mutating func close(
+        _ key: SlowAttempt.ID, as state: SlowAttempt.State, _ error: String, startsOver: Bool, now: MonotonicTime
+    ) {
+        guard let known = notes.open.removeValue(forKey: key) else { return }
+        var ended: SlowAttempt = aged(known.attempt, now: now)
+        (ended.state, ended.error, ended.startsOver) = (state, error, startsOver)
+        notes.unsent.append(ended)
+    }
+}
+
+extension StreamEnd {
+    /// - Parameter newer: the bytes that follow these, or a later part of the stream.
+    fileprivate mutating func extend(by newer: StreamEnd, limit: Int) {
+        guard !newer.bytes.isEmpty else { return }
+        let joined: [UInt8] = (newer.offset == total ? bytes : []) + newer.bytes
+        self = StreamEnd(total: newer.total, bytes: Array(joined.suffix(limit)))
+    }
+}
