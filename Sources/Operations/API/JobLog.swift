@@ -1,5 +1,6 @@
 // Reads the log of a scatter job, for all kinds of client. The log has the standard error of finished shards, the
-// standard output of failed shards, and the tails of both streams of running shards. Output that was shown while a
+// standard output of failed shards, and the tails of both streams of running shards and of slow attempts that have ended
+// without a result. Output that was shown while a
 // shard ran is not repeated when the shard finishes.
 import EventLoop
 import Model
@@ -45,6 +46,9 @@ package final class JobLog {
     private let onlyRunning: Bool
     /// For each unfinished shard, the attempts that have been shown, with the last bytes of their streams.
     private var seen: [Int: [ShardActivity]] = [:]
+    private var shownAttempts: Set<SlowAttempt.ID> = []
+    /// The job's restarts and finished shards when its history was last read; nil before the first read.
+    private var historyMark: [Int]?
 
     /// - Parameter onlyRunning: leave out the stored logs of finished shards.
     package init(_ api: ClusterAPI, _ handle: JobHandle, shard: Int?, onlyRunning: Bool = false) throws(CoterieError) {
@@ -123,10 +127,49 @@ package final class JobLog {
         seen[activity.shard] = attempts.suffix(2) + [known]
     }
 
+    // MARK: - Earlier attempts
+
+    private func showHistory(_ emit: Emit) async throws(CoterieError) {
+        let job: ScatterJob = handle.job
+        let mark: [Int] = [job.history.restarts, job.settledCount - job.done.count, job.state.isTerminal ? 1 : 0]
+        guard exchange(&historyMark, with: mark) != mark else { return }
+        for attempt in try await handle.history().ended where shard ?? attempt.shard == attempt.shard {
+            // The attempt with which a shard has failed for good is stored with the results, and with more of its log.
+            let isStored: Bool =
+                attempt.run == job.run && !attempt.startsOver && [.failed, .timedOut].contains(attempt.state)
+            guard !isStored, shownAttempts.insert(attempt.id).inserted else { continue }
+            let known: ShardActivity? = seen[attempt.shard]?.last {
+                attempt.run == job.run && $0.attempt == attempt.number && $0.node == attempt.node
+            }
+            let run: String = attempt.run == job.run ? "" : " of run \(attempt.run + 1)"
+            let end = "attempt \(attempt.number)\(run) ended after \(attempt.durationText): \(attempt.error)\n"
+            let streams: [(LogChunk.Stream, String, StreamEnd?)] = [
+                (.stdout, attempt.output, known?.output), (.stderr, attempt.standardError, known?.standardError),
+                (.failure, end, nil),
+            ]
+            for (stream, text, shown) in streams where !text.isEmpty || shown != nil {
+                let rest: [UInt8] = JobLog.rest(ofTail: Array(text.utf8), after: shown?.bytes ?? [])
+                try await emit(
+                    LogChunk(
+                        shard: attempt.shard, attempt: attempt.number, node: attempt.node, stream: stream,
+                        offset: shown?.total ?? 0, bytes: rest, isLast: true))
+            }
+        }
+    }
+
+    /// The part of a short tail that follows the bytes shown last. A tail without them is repeated whole, because it may
+    /// be newer.
+    private static func rest(ofTail tail: [UInt8], after shown: [UInt8]) -> [UInt8] {
+        guard !shown.isEmpty else { return tail }
+        let end: Int? = (0...tail.count).last { tail[..<$0].suffix(shown.count) == shown[...] }
+        return Array(tail[(end ?? 0)...])
+    }
+
     // MARK: - Finished shards
 
     private func showStored(_ emit: Emit) async throws(CoterieError) {
         if onlyRunning { return seen = seen.filter { !handle.job.isSettled($0.key) } }
+        try await showHistory(emit)
         while shard == nil, let result = try await reader.next() { try await show(result, emit) }
         // The reader skips shards that have only standard output. So fetch two kinds of shard by number: the shard that
         // the caller chose, or else the shards whose output was shown while they ran.

@@ -69,7 +69,7 @@ package enum UsageText {
     package static let nodeTitles: [String] = titles + ["CORES", "GPUS", "DISK FREE"]
     /// The keys of a scatter job's document that only nodes and root pods need, and that are hidden from people.
     private static let internalKeys: Set<String> = [
-        "places", "placesWithRoom", "wantedPods", "podNodes", "leases", "graceMilliseconds",
+        "places", "placesWithRoom", "wantedPods", "podNodes", "leases", "graceMilliseconds", "hasHistory",
     ]
 
     static func reason(_ error: CoterieError) -> String {

@@ -152,7 +152,9 @@ package struct GatherWait: ParsableCommand {
             }
             defer { pipeline.stop() }
             var said = JSONValue.null
+            let restarts = RestartNotices(client, loop: loop) { writeError("coterie: " + $0) }
             var end = try await follow(id, client, loop) { gather in
+                if !Invocation.options.json { restarts.report(gather) }
                 guard let waiting = gather["waiting"], waiting != said, !Invocation.options.json else { return }
                 said = waiting
                 let blockers = [WaitReason](inGather: gather)

@@ -249,7 +249,12 @@ package struct GatherShards: ParsableCommand {
                 writeError("coterie: \(reader.releasedCount) delivered shards have been removed to make room")
             }
             heads.sort { $0.shard < $1.shard }
-            guard !Invocation.options.json else { return Invocation.print(["shards": .array(heads.map(\.document))]) }
+            let history: AttemptHistory = try await handle.history()
+            guard !Invocation.options.json else {
+                var members: JSONMembers = .pairs(["shards": .array(heads.map(\.document))])
+                if !history.ended.isEmpty { members.value("history", history.document) }
+                return Invocation.print(.object(members))
+            }
             var table = Table("SHARD", "STATE", "NODE", "EXIT", "ATTEMPTS", "TIME", "MEMORY", "INPUT", "ERROR")
             for head in heads {
                 table.add(
@@ -259,7 +264,21 @@ package struct GatherShards: ParsableCommand {
                     head.facts.peakMemory > 0 ? "\(head.facts.peakMemory >> 20)MiB" : "-", head.label, head.error)
             }
             writeOut(table.text())
+            GatherShards.show(history)
         }
+    }
+
+    /// On standard error, because programs read the table of shards.
+    private static func show(_ history: AttemptHistory) {
+        guard !history.ended.isEmpty else { return }
+        var table = Table("SHARD", "RUN", "ATTEMPT", "STATE", "NODE", "START", "TIME", "ERROR")
+        for attempt in history.ended {
+            table.add(
+                "\(attempt.shard)", "\(attempt.run + 1)", "\(attempt.number)", attempt.state.rawValue, attempt.node,
+                attempt.startText, attempt.durationText, attempt.error)
+        }
+        let omitted: String = history.omitted > 0 ? ", without \(history.omitted) that are not kept" : ""
+        writeErrorBytes(Array("\nSlow attempts that ended without a result\(omitted):\n\(table.text())".utf8))
     }
 }
 

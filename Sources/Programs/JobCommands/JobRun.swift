@@ -53,6 +53,9 @@ final class JobRun {
     private let line = ProgressLine()
     private let printer: ResultPrinter
     private var isEnding = false
+    private lazy var restarts: RestartNotices = RestartNotices(display.client, loop: loop) { [weak self] in
+        self?.say($0)
+    }
 
     init(_ display: JobDisplay) {
         (self.display, loop) = (display, display.loop)
@@ -97,6 +100,7 @@ final class JobRun {
         do throws(CoterieError) {
             if detaches { return try await uploaded.value() }
             try await handle.refresh()
+            await restarts.report(handle.job.history.restarts, of: handle.id)
             if display.follows { handle.follow(beginsWithRecords: true) }
             if display.follows, !handle.job.state.isTerminal {
                 loop.spawn { [self] in await showProgress(handle, notices) }
@@ -134,6 +138,7 @@ final class JobRun {
     /// Says how the job ended, and returns the exit code.
     private func conclude(_ handle: JobHandle) async throws(CoterieError) -> Int32 {
         let job = handle.job
+        await restarts.report(job.history.restarts, of: job.id)
         let progress = job.progress(now: handle.logTime)
         let details: [Int: GatherReport.Details] = await GatherReport.details(of: handle)
         let leafExit: Int32? = details.sorted { $0.key < $1.key }.lazy.compactMap(\.value.head.facts.exitCode).first
@@ -257,6 +262,7 @@ final class JobRun {
             guard (try? handle.checkOpen()) != nil, !handle.job.state.isTerminal, !isEnding else { return }
             let job = handle.job
             turns += 1
+            await restarts.report(job.history.restarts, of: job.id)
             if line.isShown {
                 rate.add(done: UInt64(job.settledCount), now: loop.now)
                 for share in job.status.nodes {

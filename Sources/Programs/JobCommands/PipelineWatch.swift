@@ -12,6 +12,7 @@ final class PipelineWatch {
 
     init(of id: String, client: ClusterClient, loop: EventLoop, say: @escaping (String) -> Void) {
         let stages = EarlierStages(before: id, client)
+        let restarts = RestartNotices(client, loop: loop, say: say)
         loop.spawn { [self] in
             var report = PipelineReport()
             var pause: TimeSpan = .milliseconds(500)
@@ -21,6 +22,7 @@ final class PipelineWatch {
                 documents = await stages.documents()
                 guard !isStopped, let last = documents.last else { continue }
                 report.notices(about: documents.dropLast(), now: loop.now).forEach(say)
+                for stage in documents.dropLast() { restarts.report(stage, isStage: true) }
                 report.slotNotice(of: id, GatherProgress(document: last), now: loop.now).map(say)
                 // Without a running source, only the wait for slots is left to report.
                 pause = documents.dropLast().allSatisfy(GatherText.isOver) ? .seconds(5) : .milliseconds(500)

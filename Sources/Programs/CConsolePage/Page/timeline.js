@@ -68,6 +68,22 @@ async function readAttempts(id) {
   return answer.attempts.length;
 }
 
+/** Adds the slow attempts that the cluster has stored, which outlive the root's own record, and completes the bars that show them already. */
+async function readHistory(gather, source) {
+  const mark = `${gather.state} ${gather.run} ${gather.restarts?.count} ${gather.shards.failed}`;
+  if (!gather.hasHistory || source.history === mark) return;
+  const answer = await ask(`/v1/gathers/${gather.id}/history`, 3000);
+  source.history = mark;
+  for (const { shard, run, attempt: number, node, state: outcome, startedAt, milliseconds, error, stderr } of answer.attempts) {
+    const began = Date.parse(startedAt);
+    const bar = attemptsOf(gather.id, shard).findLast(bar => bar.number === number && bar.node === node && bar.began >= began - 1000 && bar.began <= began + milliseconds);
+    const end = { ended: began + milliseconds, outcome, error };
+    if (bar) Object.assign(bar, end, { stderr: bar.stderr || stderr });
+    else add({ key: `${gather.id}/${run}/${shard}/${number}`, kind: 'shard', group: gather.id, shard, number, node, began, stderr, ...end });
+  }
+  changed();
+}
+
 /** Reads the attempts of all jobs that run, and of one that has ended. The latest come first. */
 async function readGathers() {
   let hasRead = false;
@@ -92,6 +108,8 @@ async function readGathers() {
       close(gather.id, 'cancelled');
     } catch (error) {
       if (gather.state !== 'running' && error.answered && ++source.failures > 3) source.isDone = true;
+    } finally {
+      await readHistory(gather, source).catch(() => {});
     }
   }
 }
@@ -534,7 +552,7 @@ export function describe(bar, activity) {
     h('dl', null,
       h('dt', null, 'node'), h('dd', null, bar.node), h('dt', null, 'pod'), h('dd', null, bar.pod ?? '–'),
       h('dt', null, 'began'), h('dd', null, clock(bar.began, 3)), h('dt', null, 'took'), h('dd', null, bar.ended ? span(bar.ended - bar.began) : `${span(Date.now() - bar.began)} so far`),
-      h('dt', null, 'input'), h('dd', null, bytes(bar.bytesIn)), isShard && [h('dt', null, 'result'), h('dd', null, bytes(bar.bytesOut))],
+      bar.bytesIn != null && [h('dt', null, 'input'), h('dd', null, bytes(bar.bytesIn))], bar.bytesOut != null && [h('dt', null, 'result'), h('dd', null, bytes(bar.bytesOut))],
       h('dt', null, isShard ? 'of' : 'tube'), h('dd', null, h('a', { href: `#/${isShard ? 'gathers' : 'queues'}/${encodeURIComponent(bar.group)}` }, bar.group))),
     activity,
     bar.stderr && [h('h3', null, 'What it wrote to standard error last'), h('pre', null, bar.stderr)],

@@ -7,7 +7,7 @@ with coterie.Executor() as pool:
 from ._cluster import Cluster, connect
 from ._errors import CoterieError, JobFailed, JobWarning, LeaseLost, RemoteError, VersionWarning, WorkerCrashed
 from ._executor import Executor
-from ._job_logs import LogChunk, RunningShard
+from ._job_logs import LogChunk, PastAttempt, RunningShard
 from ._jobs._job import Job
 from ._locks import Lock
 from ._pool import Pool
@@ -27,6 +27,7 @@ __all__ = [
     "LeaseLost",
     "Lock",
     "LogChunk",
+    "PastAttempt",
     "Pool",
     "Queue",
     "RemoteError",

@@ -18,6 +18,25 @@ class RunningShard:
 
 
 @dataclass(frozen=True)
+class PastAttempt:
+    """An attempt of a slow shard that has ended without a result."""
+
+    shard: int
+    #: The job's run and the attempt's number in it, both from 1.
+    run: int
+    attempt: int
+    node: str
+    state: Literal["failed", "timedOut", "lost", "cancelled"]
+    error: str
+    #: In RFC 3339.
+    started_at: str
+    seconds: float
+    #: The end of each stream. Empty without the permission to read the job's results.
+    stdout: str = field(repr=False)
+    stderr: str = field(repr=False)
+
+
+@dataclass(frozen=True)
 class LogChunk:
     """A piece of a stream, which need not end with a line. The stream `failure` says why the shard or the job failed."""
 

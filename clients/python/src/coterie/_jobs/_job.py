@@ -16,7 +16,7 @@ from .._errors import CoterieError, JobFailed, JobWarning, log, shard_name
 from .._files._archive import StrPath, pack, project_tree
 from .._files._doubts import doubt_error, strictly
 from .._files._output import OutputFolder
-from .._job_logs import LogChunk, RunningShard
+from .._job_logs import LogChunk, PastAttempt, RunningShard
 from .._results import ShardResult, unpack
 from . import _map_results
 from ._keywords import FIELDS, RETRY_FIELDS, Retrier
@@ -240,6 +240,15 @@ class Job(Retrier):
         """The attempts that run now, by shard."""
         shards = self._transport.call("GET", f"{self._path}/running", wait=_ROOT_SECONDS)["shards"]
         return [RunningShard(item["shard"], item["attempt"], item["node"], item["input"], item["milliseconds"] / 1000) for item in shards]
+
+    def history(self) -> list[PastAttempt]:
+        """The slow attempts that have failed, or were stopped or lost, oldest first."""
+        items = self._transport.call("GET", f"{self._path}/history")["attempts"]
+        keys = ("shard", "run", "attempt", "node", "state", "error", "stdout", "stderr")
+        return [
+            PastAttempt(started_at=item["startedAt"], seconds=item["milliseconds"] / 1000, **{key: item[key] for key in keys})
+            for item in items
+        ]
 
     def logs(self, shard: int | None = None, *, follow: bool = False, running: bool = False) -> Iterator[LogChunk]:
         """The standard error of the shards, and the standard output of those that run or have failed.

@@ -1,4 +1,4 @@
-"""Logs why a job waits, for callers that block on it."""
+"""Logs why a job waits or its shards start over, for callers that block on it."""
 
 from __future__ import annotations
 
@@ -16,11 +16,16 @@ class WaitLog:
     def __init__(self) -> None:
         self._checked = time.monotonic()
         self._logged: list[str] = []
+        self._restarts = 0
 
     def check(self, read_status: Callable[[], Mapping[str, Any]]) -> None:
         if time.monotonic() - self._checked < self.SECONDS * 0.9:
             return
         status, self._checked = read_status(), time.monotonic()
+        if (restarts := status.get("restarts")) and restarts["count"] > self._restarts:
+            others, self._restarts = restarts["count"] - self._restarts - 1, restarts["count"]
+            more = f" (and {others} more; see job.history())" if others else ""
+            log.warning("coterie: in job %s, %s%s", status["id"], restarts["last"] or "a shard starts over", more)
         if (reasons := status.get("waiting")) and reasons != self._logged:
             self._logged = reasons
             log.warning("coterie: job %s waits: %s", status["id"], "; ".join(reasons))
