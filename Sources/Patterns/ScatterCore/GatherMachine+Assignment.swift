@@ -5,7 +5,8 @@ import Model
 extension GatherMachine {
     /// Gives shards to the waiting leaves, as long as suitable shards are available.
     mutating func assign(_ now: MonotonicTime) {
-        guard isOpen, state == .running, !waiting.isEmpty else { return }
+        if now >= review.due, state == .running { reviewSuspects(now) }
+        guard isOpen, state == .running, !waiting.isEmpty, !isGivingUp else { return }
         let isLocated: Bool = !holders.isEmpty
         for onlyIdle in [true, false] {
             if isLocated { serve(onlyIdle: onlyIdle, onlyNear: true, now) }
@@ -42,7 +43,7 @@ extension GatherMachine {
         return shard
     }
 
-    private mutating func give(_ shard: Int, toWaiting at: Int, isHedge: Bool, _ now: MonotonicTime) {
+    mutating func give(_ shard: Int, toWaiting at: Int, isHedge: Bool, _ now: MonotonicTime) {
         let leaf = waiting.remove(at: at)
         let index = index(of: leaf)
         leaves[index].asks -= 1

@@ -8,8 +8,10 @@ extension GatherMachine {
         durations.add(now - attempt.started)
         longestDuration = max(longestDuration, now - attempt.started)
         counts.bytesOut += bytes
-        doneByNode[node(of: attempt.leaf), default: 0] += 1
-        noteEnd(of: attempt.shard, doneOn: node(of: attempt.leaf))
+        let node: String = node(of: attempt.leaf)
+        noteSuccess(of: attempt, on: node)
+        doneByNode[node, default: 0] += 1
+        noteEnd(of: attempt.shard, doneOn: node)
         effects.append(.accept(shard: attempt.shard, attempt.id))
         if shards[attempt.shard].copies > 0 {
             for other in attempts where other.shard == attempt.shard {
@@ -36,7 +38,9 @@ extension GatherMachine {
             return
         }
         shards[shard].failures &+= 1
-        avoidPlace(of: attempt, isUnfit: verdict == .retryElsewhere, now: now)
+        let isStrike: Bool = noteFailure(of: attempt, outcome, standardError: standardError, now: now)
+        if !isStrike { shards[shard].hasOwnFailure = true }
+        avoidPlace(of: attempt, isUnfit: verdict == .retryElsewhere, isStrike: isStrike, now: now)
         if verdict == .final || Int(shards[shard].failures) > options.retries {
             // If the retries are used up but other attempts of the shard still run, wait for those attempts. An exit
             // code that forbids retries fails the shard at once, even though another attempt might succeed.
@@ -55,7 +59,7 @@ extension GatherMachine {
     private mutating func handBack(_ attempt: Attempt, now: MonotonicTime) {
         let node: String = node(of: attempt.leaf)
         let isRepeat: Bool = shards[attempt.shard].avoid.last?.node == node
-        avoidPlace(of: attempt, isUnfit: true, now: now)
+        avoidPlace(of: attempt, isUnfit: true, isStrike: false, now: now)
         lose(attempt, node: node, isRemoved: true, blamesShard: !isRepeat, now: now)
     }
 
@@ -112,11 +116,7 @@ extension GatherMachine {
         let failure: GatherFailure = record(shard, node: node, error: outcome.text, standardError: standardError)
         effects.append(.gaveUp(failure.caused(by: outcome.cause), outcome))
         settle(shard, as: outcome == .timedOut ? .timedOut : .failed)
-        let hopeless = counts.failed + counts.timedOut >= options.hopelessAfter && counts.successful == 0
-        if (hopeless || options.failsFast) && state == .running {
-            closeRest(as: .cancelled)
-            finish(as: .failed)
-        }
+        considerGivingUp()
     }
 
     @discardableResult
@@ -155,8 +155,10 @@ extension GatherMachine {
 
     mutating func finishIfDone() {
         precondition(counts.pending >= 0 && counts.running >= 0, "a shard is counted in one state")
-        guard state == .running, inputEnded, counts.pending == 0, counts.running == 0 else { return }
-        finish(as: verdict)
+        guard state == .running, counts.running == 0 else { return }
+        let isComplete: Bool = inputEnded && counts.pending == 0
+        if isGivingUp, !isComplete || counts.successful < shards.count { return abort() }
+        if isComplete { finish(as: verdict) }
     }
 
     var verdict: GatherState {

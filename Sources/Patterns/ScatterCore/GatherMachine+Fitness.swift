@@ -44,7 +44,9 @@ extension GatherMachine {
     /// The unfit nodes to report. The leader stops the job's leaves on a reported node, so a node is listed only after
     /// its shards have ended.
     public var unfitNodes: [UnfitNode] {
-        fitness.nodes.filter { unfit in !leaves.contains { $0.node == unfit.node && $0.running + $0.queued > 0 } }
+        (fitness.nodes + suspects).filter { unfit in
+            !leaves.contains { $0.node == unfit.node && $0.running + $0.queued > 0 }
+        }
     }
 
     /// Whether the machine needs to know which nodes could run the job. While this is true, the root polls the job's
@@ -53,7 +55,8 @@ extension GatherMachine {
 
     /// The wait reason to report if shards are pending and all leaves are on unfit nodes; otherwise nil.
     public var awaitedFitNode: String? {
-        guard let unfit = fitness.nodes.first, counts.pending > 0, leaves.allSatisfy({ fitness.shuns($0.node) }) else {
+        guard counts.pending > 0, leaves.allSatisfy({ shuns($0.node) }), let unfit = (fitness.nodes + suspects).first
+        else {
             return nil
         }
         return "the job cannot run on node \(unfit.node) (\(unfit.reason)), and waits for a leaf on another node"
@@ -66,13 +69,15 @@ extension GatherMachine {
 
     public mutating func connected(_ leaf: LeafID, node: String) {
         if position(of: leaf) == nil { fitness.preparing[leaf] = node }
+        reviewSoon()
     }
 
     /// Handles a leaf's failed setup. Returns false if the job must fail at once. Otherwise other nodes are tried, and
     /// ``GatherEffect/setupFailed`` follows if the setup succeeds on none of them.
     public mutating func failedToPrepare(_ leaf: LeafID, why: String, now: MonotonicTime) -> Bool {
         guard state == .running, let node = fitness.preparing.removeValue(forKey: leaf) else { return false }
-        if fitness.shuns(node) { return true }
+        reviewSoon()
+        if shuns(node) { return true }
         guard !fitness.prepared.contains(node), suspect(node, why: why, now: now) else { return false }
         fitness.failedSetups.insert(node)
         if !fitness.prepared.isEmpty { leaveOut(node) }
@@ -82,10 +87,10 @@ extension GatherMachine {
     public mutating func read(places: [String], now: MonotonicTime) {
         guard needsPlaces else { return }
         let isTrying: Bool =
-            leaves.contains { $0.running + $0.queued > 0 && !fitness.shuns($0.node) && !isBlocked($0) }
+            leaves.contains { $0.running + $0.queued > 0 && !shuns($0.node) && !isBlocked($0) }
             || fitness.preparing.values.contains { !fitness.shuns($0) }
         if isTrying { fitness.lastNews = now }
-        let others: [String] = places.filter { !fitness.shuns($0) }
+        let others: [String] = places.filter { !shuns($0) }
         // Wait without a time limit for a node on which the job has already succeeded, however busy that node is.
         let mayCome: Bool =
             others.contains(where: hasSucceeded) && !fitness.witnesses.isEmpty
@@ -120,6 +125,7 @@ extension GatherMachine {
 
     mutating func noteReady(_ leaf: LeafID, node: String) {
         fitness.preparing[leaf] = nil
+        reviewSoon()
         guard !fitness.shuns(node), fitness.prepared.insert(node).inserted else { return }
         for other in fitness.failedSetups.sorted() { leaveOut(other) }
     }
@@ -143,18 +149,30 @@ extension GatherMachine {
 
     // MARK: - Verdicts
 
-    private func hasSucceeded(_ node: String) -> Bool { doneByNode[node] ?? 0 > 0 }
+    func hasSucceeded(_ node: String) -> Bool { doneByNode[node] ?? 0 > 0 }
     private func isBlocked(_ leaf: Leaf) -> Bool { leaf.isBlocked && leaf.running == 0 }
 
     private mutating func suspect(_ node: String, why: String, now: MonotonicTime) -> Bool {
         guard options.observesFitness, fitness.nodes.count < UnfitNode.limit else { return false }
         fitness.nodes.append(UnfitNode(node: node, reason: why, isProven: false))
         fitness.lastNews = now
+        withhold(from: node)
+        return true
+    }
+
+    /// Stops serving the leaves of a node that has just become shunned, and recalls the shards that they have not started.
+    mutating func withhold(from node: String) {
+        reviewSoon()
         for leaf in leaves where leaf.node == node {
             waiting.removeAll { $0 == leaf.id }
             if leaf.queued > 0 { effects.append(.recall(leaf.id)) }
         }
-        return true
+    }
+
+    /// Serves the node's leaves again after one reason to shun it has ended, unless there is another.
+    mutating func readmit(_ node: String) {
+        reviewSoon()
+        if !shuns(node) { waiting += leaves.filter { $0.node == node && $0.asks > 0 }.map(\.id) }
     }
 
     private mutating func leaveOut(_ node: String) {
@@ -164,7 +182,7 @@ extension GatherMachine {
 
     private mutating func clear(_ node: String) {
         fitness.nodes.removeAll { $0.node == node }
-        waiting += leaves.filter { $0.node == node && $0.asks > 0 }.map(\.id)
+        readmit(node)
     }
 
     private mutating func blameJob(now: MonotonicTime) {

@@ -34,8 +34,13 @@ extension GatherMachine {
         let fresh = shards[nextFresh...].count(where: \.isFresh)
         precondition(counts.pending == retries.count + fresh + queued.count, "a shard that waits is in one list")
         precondition(
-            Set(waiting) == Set(leaves.filter { $0.asks > 0 && !fitness.shuns($0.node) }.map(\.id)),
+            Set(waiting) == Set(leaves.filter { $0.asks > 0 && !shuns($0.node) }.map(\.id)),
             "leaves that asked wait")
         precondition(Set(waiting).count == waiting.count)
+        precondition(!isGivingUp || counts.running > 0, "a job that is given up waits only for running shards")
+        guard review.due > .zero else { return }
+        for (node, record) in failing.records where record.isSuspect {
+            precondition(failing.isAtLimit(node) && !review.runners.contains(node), "a suspect has enough strikes")
+        }
     }
 }

@@ -32,6 +32,8 @@ extension GatherMachine {
     public mutating func blocked(_ leaf: LeafID) {
         guard let at = position(of: leaf), leaves[at].queued > 0, !leaves[at].isBlocked else { return }
         (leaves[at].isBlocked, leaves[at].isRecalled) = (true, false)
+        if !leaves[at].lacksCore { reviewSoon() }
+        leaves[at].lacksCore = true
     }
 
     /// Takes back attempts that the leaf will not start, and clears the leaf's open requests for shards.
@@ -99,9 +101,7 @@ extension GatherMachine {
     /// Asks busy leaves to return their queued shards: one busy leaf for each idle leaf, longest queue first.
     mutating func recall(_ now: MonotonicTime) {
         guard nextRecall.map({ $0 <= now }) ?? false else { return }
-        let due: [Int] = leaves.indices.filter {
-            leaves[$0].canBeRecalled && leaves[$0].filledAt + options.recallDelay <= now
-        }
+        let due: [Int] = recallableLeaves.filter { leaves[$0].filledAt + options.recallDelay <= now }
         for at in due.sorted(by: { (leaves[$1].queued, $0) < (leaves[$0].queued, $1) })
             .prefix(idleLeaves.count)
         {
@@ -111,6 +111,11 @@ extension GatherMachine {
         recallsPausedUntil = now + options.recallTimeout
     }
 
+    private var recallableLeaves: [Int] {
+        let reserved: Set<LeafID> = leavesWithReservedQueues
+        return leaves.indices.filter { leaves[$0].canBeRecalled && !reserved.contains(leaves[$0].id) }
+    }
+
     mutating func recallAll() {
         for at in leaves.indices where leaves[at].queued > 0 { effects.append(.recall(leaves[at].id)) }
     }
@@ -118,7 +123,7 @@ extension GatherMachine {
     /// The time of the next recall, when a busy leaf has held queued shards for `recallDelay` and another leaf is idle.
     var nextRecall: MonotonicTime? {
         guard !queued.isEmpty, waiting.contains(where: isIdle),
-            let oldest = leaves.lazy.filter(\.canBeRecalled).map(\.filledAt).min()
+            let oldest = recallableLeaves.map({ leaves[$0].filledAt }).min()
         else { return nil }
         return max(oldest + options.recallDelay, recallsPausedUntil)
     }

@@ -3,7 +3,7 @@ import Model
 
 extension GatherMachine {
     /// The maximum number of entries of the retry list that are examined for one request of a leaf.
-    private static let scanLimit: Int = 64
+    static let scanLimit: Int = 64
 
     /// Keeps a failed shard away from this leaf and its node for a while.
     ///
@@ -11,7 +11,7 @@ extension GatherMachine {
     /// those leaves start. So a retry waits for the new leaves. The exception is a shard's first retry, which normally
     /// starts at once. It waits only if the failed attempt was slow, or if the job allows just one retry and the
     /// attempt asked for another node (`isUnfit`).
-    mutating func avoidPlace(of attempt: Attempt, isUnfit: Bool, now: MonotonicTime) {
+    mutating func avoidPlace(of attempt: Attempt, isUnfit: Bool, isStrike: Bool, now: MonotonicTime) {
         let (leaf, shard): (LeafID, Int) = (attempt.leaf, attempt.shard)
         let first: MonotonicTime = firstFailure ?? now
         firstFailure = first
@@ -22,7 +22,7 @@ extension GatherMachine {
         shards[shard].avoid.append(
             Place(
                 leaf: leaf, node: node(of: leaf), until: now + span, heldUntil: waits ? first + timeout : now,
-                isUnfit: isUnfit))
+                isUnfit: isUnfit, isStrike: isStrike))
         if shards[shard].avoid.count > 4 { shards[shard].avoid.removeFirst() }
     }
 
@@ -43,23 +43,24 @@ extension GatherMachine {
     }
 
     /// Whether the shard must not go to this leaf now: it failed on this leaf or node recently, and another leaf is
-    /// available or may still start.
+    /// available or may still start. Or its last retry is kept for another node.
     private func isKept(_ shard: Int, from leaf: LeafID, _ now: MonotonicTime) -> Bool {
         let own: String = node(of: leaf)
+        if reserves(shard, from: own) { return true }
         if shards[shard].avoid.contains(where: { $0.heldUntil > now && $0.node == own }) { return true }
         let avoid: [Place] = shards[shard].avoid.filter { $0.until > now }
         if avoid.contains(where: { $0.node == own }), hasLeaf(outside: avoid) { return true }
         return avoid.contains { $0.leaf == leaf }
-            && leaves.contains { other in !fitness.shuns(other.node) && avoid.allSatisfy { $0.leaf != other.id } }
+            && leaves.contains { other in !shuns(other.node) && avoid.allSatisfy { $0.leaf != other.id } }
     }
 
     private func hasLeaf(outside places: [Place]) -> Bool {
-        leaves.contains { leaf in !fitness.shuns(leaf.node) && places.allSatisfy { $0.node != leaf.node } }
+        leaves.contains { leaf in !shuns(leaf.node) && places.allSatisfy { $0.node != leaf.node } }
     }
 
-    /// The earliest time at which one of the waiting leaves can take a retry.
+    /// The earliest time at which one of the waiting leaves can take a retry. Nil if no passing of time allows that.
     var nextRetry: MonotonicTime? {
-        retries.prefix(GatherMachine.scanLimit).map { retry in
+        retries.prefix(GatherMachine.scanLimit).compactMap { retry in
             let ends: [MonotonicTime] = shards[retry.shard].avoid.flatMap { [$0.until, $0.heldUntil] }
             let changes: [MonotonicTime] = ends.filter { $0 > retry.due }.sorted(by: >) + [retry.due]
             // Search from the latest time backwards, because returning a time in the past would make the driver call
@@ -67,7 +68,7 @@ extension GatherMachine {
             let takeable: ArraySlice<MonotonicTime> = changes.prefix { time in
                 waiting.contains { !isKept(retry.shard, from: $0, time) }
             }
-            return takeable.last ?? changes[0]
+            return takeable.last
         }
         .min()
     }

@@ -22,6 +22,7 @@ extension GatherMachine {
     /// another leaf, or be resumed by the leaf on a new connection.
     public mutating func fellSilent(_ leaf: LeafID, now: MonotonicTime) {
         fitness.preparing[leaf] = nil
+        reviewSoon()
         let at = index(of: leaf)
         guard state == .running, at < leaves.count, leaves[at].id == leaf else { return }
         leaves[at].asks = 0

@@ -33,6 +33,8 @@ public struct GatherMachine: Sendable {
         /// Whether a client sent the shard straight to the root. Such a shard waits in `retries` even for its first
         /// attempt.
         var isDirect: Bool = false
+        /// Whether the shard has failed in a way that says nothing against a node, such as late or for lack of memory.
+        var hasOwnFailure: Bool = false
 
         var isFresh: Bool { state == .pending && attempts == 0 && !isQueued && !isDirect }
     }
@@ -45,6 +47,8 @@ public struct GatherMachine: Sendable {
         var heldUntil: MonotonicTime
         /// The attempt asked for another node.
         var isUnfit: Bool
+        /// The failure counts against the node (``FailingNodes``).
+        var isStrike: Bool
     }
 
     struct Attempt: Sendable {
@@ -77,6 +81,8 @@ public struct GatherMachine: Sendable {
         /// waits for a core. Both are reset when the leaf starts a shard.
         var isRecalled = false
         var isBlocked = false
+        /// Whether the leaf has waited for a core since it last started a shard, even if it has returned its shards.
+        var lacksCore: Bool = false
 
         /// The number of shards that the leaf's program works on. A leaf runs one shard at a time, although its earlier
         /// attempts count as running while they deliver their results.
@@ -132,6 +138,12 @@ public struct GatherMachine: Sendable {
     /// How many shards each node has finished.
     var doneByNode: [String: Int] = [:]
     var fitness: NodeFitness = NodeFitness()
+    var failing: FailingNodes = FailingNodes()
+    var review: SuspectReview = SuspectReview()
+    /// Whether ``GatherOptions/hopelessAfter`` shards have failed before any succeeded.
+    var wasHopeless: Bool = false
+    /// Why the job fails once its running shards have finished.
+    var endReason: String?
 
     public init(options: GatherOptions, now: MonotonicTime) {
         self.options = options
@@ -211,7 +223,8 @@ public struct GatherMachine: Sendable {
         }
         (leaves[at].store, leaves[at].reportsStarts) = (store, reportsStarts)
         leaves[at].asks += 1
-        if leaves[at].asks == 1, !fitness.shuns(node) { waiting.append(leaf) }
+        if leaves[at].asks == 1, !shuns(node) { waiting.append(leaf) }
+        if failing.isSuspect(node) { reviewSoon() }
         assign(now)
     }
 
@@ -220,6 +233,7 @@ public struct GatherMachine: Sendable {
     /// - Parameter blamesShards: false if the shards cannot have caused the loss, so that it counts for nothing.
     public mutating func lost(_ leaf: LeafID, blamesShards: Bool = true, now: MonotonicTime) {
         fitness.preparing[leaf] = nil
+        reviewSoon()
         let at = index(of: leaf)
         guard at < leaves.count, leaves[at].id == leaf else { return }
         let node = leaves[at].node
@@ -302,7 +316,8 @@ public struct GatherMachine: Sendable {
         if let limit = options.shardTimeout {
             consider(attempts.lazy.map(\.started).min().map { $0 + limit + options.timeoutGrace })
         }
-        if !waiting.isEmpty && isOpen {
+        consider(review.due)
+        if !waiting.isEmpty && isOpen && !isGivingUp {
             consider(nextRetry)
             consider(nextRecall)
             consider(nextHedge)
@@ -326,6 +341,8 @@ public struct GatherMachine: Sendable {
         attempts.insert(attempt, at: attempts.partitioningIndex { $0.id >= attempt.id })
         guard let at = position(of: attempt.leaf) else { return }
         leaves[at].running += 1
+        if leaves[at].lacksCore { reviewSoon() } else { reviewLater(attempt.started) }
+        leaves[at].lacksCore = false
         leaves[at].noteProgress()
     }
 

@@ -44,8 +44,10 @@ public struct GatherOptions: Hashable, Sendable {
     public var strictNodeTimeout: TimeSpan = TimeSpan.seconds(10)
     /// How long after the shard timeout the root gives up an attempt that its leaf has not stopped.
     public var timeoutGrace = TimeSpan.seconds(5)
-    /// The job fails early once this many shards have failed permanently and none has succeeded.
+    /// The job starts no more shards once this many have failed permanently and none has succeeded.
     public var hopelessAfter = 100
+    /// If an attempt has run this long when the merge or a setup fails, the job's running shards finish first.
+    public var longAttempt: TimeSpan = TimeSpan.seconds(60)
     /// How long a leaf may keep queued shards that an idle leaf could run. Quick shards finish sooner than they could
     /// be moved.
     public var recallDelay = TimeSpan.milliseconds(20)

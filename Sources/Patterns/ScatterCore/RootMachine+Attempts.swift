@@ -176,7 +176,7 @@ extension RootMachine {
         case .settled(let shard, let state):
             forgetFailure(of: shard)
             noteEnd(ofShard: shard, state, now: now)
-        case .setupFailed: if let failedSetup { fail(by: failedSetup, now: now) }
+        case .setupFailed: if let failedSetup { fail(by: failedSetup, sparesRunning: true, now: now) }
         case .finished:
             sendNotes()
             effects.append(.endResults)

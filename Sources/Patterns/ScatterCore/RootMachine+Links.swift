@@ -186,10 +186,11 @@ extension RootMachine {
     private mutating func blame(_ report: LeafFailure, now: MonotonicTime) {
         let lastLine: Substring? = report.standardError.split(separator: "\n").last
         review(now: now)
+        let wasPreparing: Bool = plan.isPreparing(report.leaf)
         if plan.failedToPrepare(report.leaf, why: report.why + (lastLine.map { ": \($0)" } ?? ""), now: now) {
             failedSetup = failedSetup ?? report
         } else {
-            fail(by: report, now: now)
+            fail(by: report, sparesRunning: wasPreparing, now: now)
         }
     }
 }

@@ -73,7 +73,7 @@ public struct RootMachine {
     /// The first setup failure. It is kept while other nodes try the setup, and fails the job if none succeeds.
     var failedSetup: LeafFailure?
     private var abort: Abort?
-    private var reportedUnfitCount: Int = 0
+    private var reportedUnfit: [String: Bool] = [:]
     private var hasReportedStart: Bool = false
 
     var effects: FIFO<RootEffect> = FIFO()
@@ -126,8 +126,9 @@ public struct RootMachine {
         if status.waiting.isEmpty, let unfit = cutOff.first, !links.contains(where: { $0.phase == .welcomed }) {
             status.waiting = "node \(unfit.node) gets no new shards for three minutes, because \(unfit.reason)"
         }
+        if status.waiting.isEmpty { status.waiting = plan.awaitedShards(now: now) ?? "" }
         if status.waiting.isEmpty, !plan.needsPlaces { status.waiting = plan.awaitedFitNode ?? "" }
-        if status.waiting.isEmpty, let reason = plan.awaitedNode(now: now) {
+        if status.waiting.isEmpty, let reason = plan.awaitedNode(now: now) ?? plan.reservedRetry(now: now) {
             status.waiting = reason
             // Report at least one retry, because the leader adds leaves on other nodes only for a job that has had a
             // retry.
@@ -149,6 +150,8 @@ public struct RootMachine {
 
     /// How the job ends, once all outcomes are committed in its record `job`.
     public func end(of job: ScatterJob) -> JobEnd {
+        // A leaf whose setup failed does no harm if the shards that were running then were the last ones.
+        let abort: Abort? = plan.state == .succeeded ? nil : abort
         var end = JobEnd(abort.map { $0.cancels ? .cancelled : .failed } ?? plan.state)
         end.deadlinePassed = plan.deadlinePassed
         end.failure = abort?.failure
@@ -201,6 +204,7 @@ public struct RootMachine {
 
     private var needsPlacement: Bool {
         silent.needsPlacement || plan.needsPlaces || !outages.isEmpty || !unsteady.isEmpty
+            || plan.state == .running && plan.review.needsPlacement
     }
 
     /// - Parameter placement: nil if it could not be read.
@@ -212,6 +216,9 @@ public struct RootMachine {
             silent.read(placement, outages, askedAt: since, machine: &plan, now: now)
             review(now: now)
             plan.read(places: placement.places, now: now)
+            let leaves: [String] =
+                placement.wantedPods?.filter { ScatterPods.isLeaf($0.key, of: jobID) }.map(\.value) ?? []
+            plan.read(leaves: leaves, places: placement.placesWithRoom, now: now)
         }
         placementRead = .idle(until: now + (plan.needsPlaces ? RootMachine.placesInterval : SilentLeaves.pollInterval))
     }
@@ -252,8 +259,10 @@ public struct RootMachine {
             hasReportedStart = true
             effects.append(.reportStatus)
         }
-        if case let count = plan.unfitNodes.count, count != reportedUnfitCount {
-            reportedUnfitCount = count
+        if case let unfit = Dictionary(plan.unfitNodes.map { ($0.node, $0.isProven) }, uniquingKeysWith: { $1 }),
+            unfit != reportedUnfit
+        {
+            reportedUnfit = unfit
             effects.append(.reportStatus)
         }
         effects.append(.wake(at: nextDeadline))
@@ -274,22 +283,28 @@ public struct RootMachine {
         end(by: Abort(failure: failure, cancels: cancels, setupOutput: ""), now: now)
     }
 
-    mutating func fail(by report: LeafFailure, now: MonotonicTime) {
+    /// - Parameter sparesRunning: whether the failure is confined to a leaf that has run no shard.
+    mutating func fail(by report: LeafFailure, sparesRunning: Bool, now: MonotonicTime) {
         let failure = GatherFailure(
             shard: nil, node: report.node, attempts: 1, error: report.why, standardError: report.standardError)
-        end(by: Abort(failure: failure, cancels: false, setupOutput: report.output), now: now)
+        let abort = Abort(failure: failure, cancels: false, setupOutput: report.output)
+        guard sparesRunning else { return end(by: abort, now: now) }
+        guard plan.state == .running, self.abort == nil else { return }
+        self.abort = abort
+        giveUp(because: "\(report.why) (on \(report.node))", now: now)
     }
 
     private mutating func end(by abort: Abort, now: MonotonicTime) {
         guard plan.state == .running else { return }
         self.abort = abort
-        endEarly(now: now)
-    }
-
-    /// Cancels all unfinished shards, and fails the job.
-    public mutating func endEarly(now: MonotonicTime) {
         review(now: now)
         plan.abort()
+    }
+
+    /// Fails the job, but first lets its running shards finish if they are long.
+    public mutating func giveUp(because reason: String, now: MonotonicTime) {
+        review(now: now)
+        plan.giveUp(because: reason, now: now)
     }
 
     /// The root's process ends. The driver closes the connections itself.

@@ -128,7 +128,7 @@ final class Dispatcher {
         change { $0.fail(why, cause: cause, cancels: cancels, now: $1) }
     }
 
-    func endEarly() { change { $0.endEarly(now: $1) } }
+    func giveUp(because reason: String) { change { $0.giveUp(because: reason, now: $1) } }
 
     func tellStatusSoon() { writer.tellStatusSoon() }
 

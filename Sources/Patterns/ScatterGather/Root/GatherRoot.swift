@@ -112,7 +112,7 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
             }
         }
         self.merge = merge
-        merge?.onFailure = { [weak dispatcher] in dispatcher?.endEarly() }
+        merge?.onFailure = { [weak dispatcher] in dispatcher?.giveUp(because: $0) }
         merge?.onMissingProgram = { [weak self] why in await self?.moveOn(handle, epoch: epoch, because: why) }
         var end = try await dispatcher.end()
         if writer.hasSucceeded { return }

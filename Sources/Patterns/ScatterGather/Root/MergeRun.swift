@@ -13,8 +13,8 @@ final class MergeRun {
     /// sent straight to the root.
     typealias AddFiles = (_ directory: String) throws(CoterieError) -> Void
 
-    /// Called when the merge has failed, so that the root can stop running shards.
-    var onFailure: (() -> Void)?
+    /// Called with the reason when the merge has failed, so that the root starts no more shards.
+    var onFailure: ((String) -> Void)?
     /// Called with the reason if the merge's program was not found, before ``onFailure``.
     var onMissingProgram: ((String) async -> Void)?
 
@@ -37,7 +37,7 @@ final class MergeRun {
         reader = ResultReader(handle, follows: true)
         outcome = LoopFuture(on: handle.loop) { () throws(CoterieError) in
             do throws(CoterieError) { return try await self.run(addFiles) } catch {
-                self.onFailure?()
+                self.onFailure?("cannot run the merge: \(error.message)")
                 throw error
             }
         }
@@ -127,7 +127,7 @@ final class MergeRun {
         self.process = process
         process.onEnd = { [weak self] end in
             self?.isDrained.signal()
-            if end.outcome != .exited(0), !end.outcome.isMissingProgram { self?.onFailure?() }
+            if end.outcome != .exited(0), !end.outcome.isMissingProgram { self?.onFailure?(MergeRun.summary(of: end)) }
         }
         // A merge that has read enough may close its input early. Its exit code tells whether it succeeded.
         process.input?.onClose = { [isDrained] _ in isDrained.signal() }
@@ -149,11 +149,15 @@ final class MergeRun {
         process.input?.close()
         while process.end == nil { await isDrained.wait() }
         if let end = process.end, end.outcome.isMissingProgram {
-            let lastLine: Substring? = String(ending: end.standardError, limit: 200).split(separator: "\n").last
-            await onMissingProgram?("the merge \(end.failure)" + (lastLine.map { ": \($0)" } ?? ""))
-            onFailure?()
+            await onMissingProgram?(MergeRun.summary(of: end))
+            onFailure?(MergeRun.summary(of: end))
         }
         return await files.added(to: process.end)
+    }
+
+    private static func summary(of end: CommandProcess.End) -> String {
+        let lastLine: Substring? = String(ending: end.standardError, limit: 200).split(separator: "\n").last
+        return "the merge \(end.failure)" + (lastLine.map { ": \($0)" } ?? "")
     }
 
     private func write(_ result: StoredResult, into directory: String) async throws(CoterieError) {

@@ -133,7 +133,7 @@ final class ResultWriter {
     func run() async throws(CoterieError) {
         var (told, toldAt) = (handle.job.status, loop.now)
         var blockedSince: MonotonicTime?
-        while !isEnded || !batches.isEmpty {
+        while !isEnded || !batches.isEmpty || isStatusUrgent {
             try handle.checkOpen()
             if let failure { throw failure }
             let isDue = isEnded || batches.contains(where: \.isFull)

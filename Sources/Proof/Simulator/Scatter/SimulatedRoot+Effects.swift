@@ -64,7 +64,9 @@ extension World {
         // leaves of a job with `here`, which keep their queues, or unfit nodes, whose leaves stay idle.
         let isPlain: Bool = root.job.spec.hedge == .off && root.job.spec.here == nil && !settings.hasPlannedChanges
         let mayMove: Bool = isPlain && root.machine?.phase == .dispatching && !root.hasAllResults
-        try root.ledger.checkBalance(among: root.links.filter { mayMove && !$0.isTransferring }.map(\.id), now: now)
+        // Nor do they show which shards are kept from a node on which commands keep failing.
+        let free: [LeafID] = root.links.filter { mayMove && !$0.isTransferring }.map(\.id)
+        try root.ledger.checkBalance(among: free.filter { root.machine?.plan.doubts($0) != true }, now: now)
     }
 
     // MARK: - Connections
