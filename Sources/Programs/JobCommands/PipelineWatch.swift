@@ -1,4 +1,5 @@
-// Polls the stages of a pipeline while a client waits for the last one, and says why the earlier ones wait.
+// Polls the stages of a pipeline while a client waits for the last one, and says why the earlier ones wait and which
+// nodes a stage avoids.
 import Client
 import CommandKit
 import EventLoop
@@ -15,6 +16,7 @@ final class PipelineWatch {
         let restarts = RestartNotices(client, loop: loop, say: say)
         loop.spawn { [self] in
             var report = PipelineReport()
+            var avoided = AvoidedNodes()
             var pause: TimeSpan = .milliseconds(500)
             while true {
                 await loop.sleep(pause)
@@ -24,8 +26,10 @@ final class PipelineWatch {
                 report.notices(about: documents.dropLast(), now: loop.now).forEach(say)
                 for stage in documents.dropLast() { restarts.report(stage, isStage: true) }
                 report.slotNotice(of: id, GatherProgress(document: last), now: loop.now).map(say)
-                // Without a running source, only the wait for slots is left to report.
+                avoided.notices(about: documents, now: loop.now).forEach(say)
+                // Without a running source, nothing that is left to report is urgent.
                 pause = documents.dropLast().allSatisfy(GatherText.isOver) ? .seconds(5) : .milliseconds(500)
+                if avoided.isPending { pause = min(pause, AvoidedNodes.quietTime) }
             }
         }
     }

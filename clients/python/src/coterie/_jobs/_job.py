@@ -318,7 +318,7 @@ def stopped_attempts(status: dict[str, Any]) -> str | None:
 
 
 def unfit_nodes(status: dict[str, Any]) -> str | None:
-    """A warning if the job has left out nodes on which its program is missing or its setup fails."""
+    """A warning if the job has left out nodes on which its command or its setup fails."""
     if not (proven := [node for node in status.get("unfitNodes", []) if node["proven"]]):
         return None
     names = list(dict.fromkeys(node["node"] for node in proven))

@@ -1,4 +1,4 @@
-"""Logs why a job waits or its shards start over, for callers that block on it."""
+"""Logs why a job waits, why its shards start over and which nodes it avoids, for callers that block on it."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ class WaitLog:
         self._checked = time.monotonic()
         self._logged: list[str] = []
         self._restarts = 0
+        self._avoided: set[str] = set()
 
     def check(self, read_status: Callable[[], Mapping[str, Any]]) -> None:
         if time.monotonic() - self._checked < self.SECONDS * 0.9:
@@ -29,3 +30,7 @@ class WaitLog:
         if (reasons := status.get("waiting")) and reasons != self._logged:
             self._logged = reasons
             log.warning("coterie: job %s waits: %s", status["id"], "; ".join(reasons))
+        for unfit in status.get("unfitNodes", []):
+            if not unfit["proven"] and not unfit.get("merge") and unfit["node"] not in self._avoided:
+                self._avoided.add(unfit["node"])
+                log.warning("coterie: job %s avoids node %s for now: %s", status["id"], unfit["node"], unfit["reason"])
