@@ -58,7 +58,7 @@ extension World {
         ask(client, .scheduling(.createPods(pods, owner: owner))) { _ in }
     }
 
-    /// Submits a job with a shard for each node, and reads it after the faults.
+    /// Submits the sweep, or a job with a shard for each node, and reads it after the faults.
     func submitLongJob(_ client: SimulatedClient) throws {
         if let submission = scatter.submissions[client.index] {
             guard client.active == 0, isPeaceful || submission.stage != .reading else { return }
@@ -68,11 +68,11 @@ extension World {
         let spec = ScatterGatherSpec(
             name: "long", leaf: "long", sharder: .index(hosts.count), parallel: 2 * hosts.count, retries: 0, hedge: .off
         )
-        var job = ScatterJob(id: "long", spec: spec)
+        var job = ScatterJob(id: "long", spec: settings.sweep?.spec ?? spec)
         job.spec.sharesSlots = true
         job.owner = ScatterScene.owners[0]
         job.key = client.generator.next() | 1
-        scatter.submissions[client.index] = Submission(job, shards: hosts.count)
+        scatter.submissions[client.index] = Submission(job, shards: settings.sweep?.shards ?? hosts.count)
         scatter.ownerOfJob[job.key] = job.owner
     }
 

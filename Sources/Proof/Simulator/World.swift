@@ -125,7 +125,9 @@ public final class World {
         // The run may begin with a network split.
         if settings.partitions, generator.chance(0.3) { split() }
         schedule(after: .milliseconds(Int64(200 + generator.next() % 800)), .fault)
-        if settings.hasLongWork {
+        if let sweep = settings.sweep {
+            after(.seconds(1)) { try $0.awaitEnd(of: sweep) }
+        } else if settings.hasLongWork {
             after(.seconds(1)) { try $0.awaitLongWork() }
         } else if settings.lastingFaults.isEmpty {
             schedule(after: settings.chaos, .peace)

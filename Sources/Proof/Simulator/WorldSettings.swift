@@ -39,7 +39,9 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     /// The faults that pass, one after another. If there are any, they are the only faults, and the clients start long work.
     public var passingFaults: [PassingFault] = []
     public var endsWithLostHost: Bool = false
-    var hasLongWork: Bool { !passingFaults.isEmpty }
+    /// The one job of a run in which only commands fail.
+    public var sweep: Sweep?
+    var hasLongWork: Bool { !passingFaults.isEmpty || sweep != nil }
     public var silentNodeGrace: TimeSpan = .seconds(60)
     public enum Damage: String, Sendable {
         case none
@@ -248,6 +250,7 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
                 upgrade.map { "upgrade \($0.from) to \($0.to)" }, copies > 0 ? "copies" : nil,
                 isHealthy ? "none" : nil, losses > 0 ? "dead voters" : nil, syncTime > .zero ? "slow disks" : nil,
                 reflections > 0 ? "reflections" : nil, queueMemory.map { "queues of \($0) bytes" },
+                sweep?.description,
             ].compactMap { $0 } + lastingFaults.map { "lasting \($0)" } + passingFaults.map { "passing \($0)" }
         return """
             \(nodes) nodes (\(founders) expect \(expect)), \(clients) clients, loss \(loss), duplication \(duplication), strays \(strays), \

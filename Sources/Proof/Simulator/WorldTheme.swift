@@ -35,6 +35,8 @@ public enum WorldTheme: String, Sendable, CaseIterable {
     case passing
     /// Scatter jobs and pipelines on disks of unequal size, which fill now and then: see `Scatter/SimulatedEviction.swift`.
     case unequalDisks = "unequal-disks"
+    /// A job with short or long shards, beside a host that fails every command: see `Scatter/World+Sweeps.swift`.
+    case sweeps
 }
 
 extension WorldSettings {
@@ -85,6 +87,10 @@ extension WorldSettings {
         case .lasting: keepFaults(seed)
         case .passing: passFaults(seed)
         case .unequalDisks: makeDisksUnequal(seed)
+        case .sweeps:
+            self = .quiet(seed: seed)
+            sweep = Sweep(seed: seed)
+            (scatterJobs, clients, cores, storageBudget, timeout) = (true, 1, 2, 1 << 20, .seconds(60))
         case .locks:
             self = withBasicFaults()
             resignations = true

@@ -334,6 +334,10 @@ extension World {
     }
 
     func beginWork(at leaf: SimulatedLeaf) {
+        if let sweep = settings.sweep, !isPeaceful, let shard = leaf.running.first.flatMap({ leaf.tasks[$0]?.shard }) {
+            let (outcome, span) = attempt(of: shard, in: sweep, on: leaf.place.host)
+            return finishWork(at: leaf, as: outcome, after: span)
+        }
         if settings.hasLongWork, !isPeaceful { return }
         if lacksProgram(leaf.place.host) { return finishWork(at: leaf, as: .exited(127), after: random(100..<4_000)) }
         let usual: Range<Int64> = leaf.job?.spec.leaf == Submission.quickCommand ? 100..<4_000 : 0..<60_000

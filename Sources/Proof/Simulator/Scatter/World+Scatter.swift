@@ -21,6 +21,8 @@ final class ScatterScene {
 
     var ledger = ScatterLedger()
     var runs: RunLedger = RunLedger()
+    /// How often each shard of a ``Sweep`` has run.
+    var sweepRuns: [Int: Int] = [:]
     /// Each submitter's present job, by the index of the client.
     var submissions: [Int: Submission] = [:]
     /// In a simulation of chained jobs (jobs that read other jobs' results), all jobs that each submitter keeps.
