@@ -223,10 +223,13 @@ extension GatherMachine {
         waiting.removeAll { $0 == leaf }
     }
 
-    /// The waiting shard that can best afford another failure. A last retry is never used for a probe.
+    /// The waiting shard that can best afford another failure. A last retry is never used for a probe, nor is a
+    /// shard that was lost.
     private func probeShard(_ now: MonotonicTime) -> Int? {
         if let fresh = shards[nextFresh...].firstIndex(where: \.isFresh) { return fresh }
-        return retries.filter { $0.due <= now && !hasOnlyLastRetry($0.shard) }.map(\.shard)
-            .min { shards[$0].failures < shards[$1].failures }
+        return retries.filter { $0.due <= now && !hasOnlyLastRetry($0.shard) && shards[$0.shard].losses == 0 }.map(
+            \.shard
+        )
+        .min { shards[$0].failures < shards[$1].failures }
     }
 }
