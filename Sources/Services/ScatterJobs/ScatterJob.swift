@@ -247,7 +247,7 @@ public struct ScatterJobUpdate: TaggedRecord, Sendable {
     public init(of whole: ScatterJob, segments: Int, batches: Int, withRows: Bool = false, now: UInt64) {
         job = whole
         self.now = now
-        (job.rootPod, job.leafPod) = (nil, nil)
+        (job.rootPod, job.leafPod) = (nil, whole.leafPodForFollowers)
         // A node replaces references to cached results with the results themselves when a follower reads them. So
         // followers do not need these fields, which older releases could not decode.
         job.referred = []

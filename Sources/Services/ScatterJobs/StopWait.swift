@@ -1,0 +1,27 @@
+// How long a shard's processes have between SIGTERM and SIGKILL. The root, the leaves and `down` all take the time from
+// here, so that none of them gives up on a command that another still waits for.
+import Model
+
+public enum StopWait {
+    /// The wait of a job whose pod template sets no grace period.
+    public static let usual: TimeSpan = .seconds(2)
+    static let longest: TimeSpan = .seconds(600)
+}
+
+extension ScatterJob {
+    /// How long a shard that is being stopped may take to end. The leaf's pod is killed when its own grace period ends,
+    /// so that period must be at least as long.
+    public var stopWait: TimeSpan {
+        guard let period = leafPod?.terminationGracePeriod, period != PodSpec.defaultGracePeriod else {
+            return StopWait.usual
+        }
+        return min(max(period, .zero), StopWait.longest)
+    }
+
+    /// The leaf pod for those who follow the job's record. It has only what ``stopWait`` needs, because the whole pod may
+    /// contain Secrets. Every release can decode it, which a new field of the record would not allow.
+    var leafPodForFollowers: PodSpec? {
+        guard let leafPod, leafPod.terminationGracePeriod != PodSpec.defaultGracePeriod else { return nil }
+        return PodSpec(name: leafPod.name, containers: [], terminationGracePeriod: leafPod.terminationGracePeriod)
+    }
+}
