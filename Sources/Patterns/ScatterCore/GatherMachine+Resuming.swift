@@ -11,6 +11,7 @@ extension GatherMachine {
         var options = GatherOptions(job.spec)
         options.deadline = options.deadline.map { max($0 - elapsed, .zero) }
         options.observesFitness = observesFitness
+        options.timeoutGrace = options.timeoutGrace + max(job.stopWait - StopWait.usual, .zero)
         self.init(options: options, now: now)
         // Leaves report attempts that earlier roots gave them. To keep the ids of different roots distinct, each id
         // includes the epoch, which increases with each new root.
