@@ -60,7 +60,9 @@ package final class StreamProcess {
     private var isFlushScheduled = false
     private var wasCongested = false
     private var isInputClosed = false
+    /// Whether the child was killed or is being stopped, so that its answers no longer count.
     private var isKilled = false
+    private var stopping: TreeStop?
     private var fault: CoterieError?
     /// Answers that were parsed but not delivered, because a callback killed the child.
     private var undelivered: [UInt64] = []
@@ -93,7 +95,10 @@ package final class StreamProcess {
         answers = StreamAnswers(framing: framing, sizeLimit: sizeLimit)
         if framing == .tagged { tagged = TaggedLines(seed: .random(in: 1 << 31 ... .max), sizeLimit: sizeLimit) }
         watchdog = LoopTimer(loop: loop)
-        report = { [self] in ended($0) }
+        report = { [self] status in
+            guard let stopping else { return ended(status) }
+            stopping.awaitRest { [self] in ended(status) }
+        }
         child.input?.onDrain = { [self] in reportDrain() }
         child.output?.onBytes = { [self] in received($0) }
         child.error?.onBytes = { [self] in onStandardError?(Array($0)) }
@@ -150,7 +155,22 @@ package final class StreamProcess {
         isInputClosed = true
         isKilled = true
         child.kill(signal: SIGKILL, group: true)
+        if stopping != nil { _ = tree.kill() }
     }
+
+    /// Stops the child and its processes, as ``TreeStop`` describes. No more answers arrive; ``onExit`` follows when all
+    /// have ended.
+    package func stop(wait: TimeSpan) {
+        guard !isKilled, !child.hasEnded else { return }
+        isInputClosed = true
+        isKilled = true
+        stopping = TreeStop(tree, wait: wait, loop: loop)
+        // A program that only notes the signal would otherwise wait for its next request until it is killed.
+        child.input?.close()
+    }
+
+    /// The child's whole session, including processes that `timeout` or job control moved to other process groups.
+    private var tree: ProcessTree { ProcessTree(leader: child.pid, mark: "none") }
 
     private func scheduleFlush() {
         guard !isFlushScheduled else { return }
@@ -225,9 +245,7 @@ package final class StreamProcess {
     }
 
     private func ended(_ status: ChildProcess.ExitStatus) {
-        // Kill the child's whole session, including processes that `timeout` or job control moved to other process
-        // groups.
-        _ = ProcessTree(leader: child.pid, mark: "none").kill()
+        _ = tree.kill()
         watchdog.close()
         child.output?.readRemaining { received($0) }
         if status == .exited(0), !isKilled, tagged?.lacksOnlyNewline ?? answers.lacksOnlyNewline {

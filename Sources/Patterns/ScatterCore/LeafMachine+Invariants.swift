@@ -35,6 +35,9 @@ extension LeafMachine {
         if !isConnected {
             precondition(outbox.isEmpty && all.values.allSatisfy { $0.rootView == .unknown && !$0.stage.isUnstarted })
         }
+        if pendingExit != nil {
+            precondition(intake == .leaving && tasks(at: .launched).isEmpty, "a stopped attempt has no result")
+        }
         precondition(slot.state != .dismissed || intake == .leaving, "a dismissed leaf leaves")
     }
 }

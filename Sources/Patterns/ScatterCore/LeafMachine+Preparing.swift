@@ -22,7 +22,7 @@ extension LeafMachine {
     }
 
     public mutating func jobRead(_ job: ScatterJob) {
-        guard !isStopped else { return }
+        guard !isEnding else { return }
         // A deposed root assigns shards until its lease ends. The new root would not know of them, and run them too.
         if job.spec.here != nil, preparation == .pending, let epoch, job.epoch > epoch {
             preparation = .none
@@ -96,7 +96,9 @@ extension LeafMachine {
 
     mutating func adopted(_ old: AttemptID, as new: AttemptID) {
         guard let id = taskOfAttempt.removeValue(forKey: old) else {
-            return send(.finished(new, .cancelled, AttemptFacts()))
+            // An attempt that is being stopped ends with the connection.
+            if !isEnding { send(.finished(new, .cancelled, AttemptFacts())) }
+            return
         }
         if let other = taskOfAttempt[new] { drop(other) }
         taskOfAttempt[new] = id

@@ -8,6 +8,9 @@
 // an older client is not replicated, so a lost connection ends its running attempts. In a job with `here`, all shards
 // write into one shared directory. Its leaves need a lease, and their attempts end when the lease expires.
 //
+// A leaf that is told to stop first stops its program. Until that has ended, the leaf keeps its slot and its connection,
+// so that the node gives the cores to nobody else, and the root does not start the shard again.
+//
 // The driver passes an input, and then carries out ``nextEffect()`` until there is none. The machine never sees the
 // bytes of a result.
 import Model
@@ -98,6 +101,8 @@ public struct LeafMachine {
     let settings: LeafSettings
     var phase: Phase = .dialling
     var intake: Intake = .open
+    /// The leaf's exit code, once it has been told to stop and waits for its program.
+    var pendingExit: Int32?
     var program: Program = .none
     var preparation: Request = .none
     var epochCheck: Request = .none
@@ -144,6 +149,10 @@ public struct LeafMachine {
 
     public var isStopped: Bool { phase == .stopped }
 
+    /// Whether the leaf has stopped, or waits for its program to end. It then dials no root: the leaf has no attempt to
+    /// offer, so a root would conclude that nothing runs there.
+    public var isEnding: Bool { isStopped || pendingExit != nil }
+
     /// Nil unless a root has welcomed the leaf on the present connection.
     public var peer: PeerProtocol? {
         switch phase {
@@ -171,7 +180,7 @@ public struct LeafMachine {
 
     /// - Parameter node: the id of the leaf's node, in the form in which blobs list their holders.
     public mutating func connected(through node: NodeID?) {
-        guard phase == .dialling else { return }
+        guard phase == .dialling, !isEnding else { return }
         phase = .greeting(through: node)
         let limit: Int = LeafMachine.nameLimit
         send(.leafHello(name: String(settings.pod.prefix(limit)), node: String(settings.node.prefix(limit))))
@@ -225,7 +234,7 @@ public struct LeafMachine {
         // Advance on every heartbeat: without a root no message triggers an advance, but a slot that was kept for the
         // next shard must still be released.
         advanceSoon()
-        if !launched.isEmpty, !hasLease(now: now) { return stop(code: LeafLeases.fencedCode) }
+        if !launched.isEmpty, !hasLease(now: now) { return exit(code: LeafLeases.fencedCode) }
         guard isConnected else { return }
         let blocked: Task? = peer?.isReplicated == true && conditions.isIdle ? waiting.first.flatMap { tasks[$0] } : nil
         send(blocked.map { .queued($0.attempt) } ?? .alive)
@@ -303,7 +312,25 @@ public struct LeafMachine {
         effects.append(.awaitEndOfTurn)
     }
 
+    /// Stops the program if it has a shard, and then exits. The stopped attempts are never reported, so the root treats
+    /// them as lost with the leaf.
     public mutating func stop(code: Int32) {
+        guard !isEnding else { return }
+        guard !launched.isEmpty else { return exit(code: code) }
+        pendingExit = code
+        intake = .leaving
+        effects.append(.stopProgram)
+        for id in tasks(where: { $0.stage == .launched }) { drop(id) }
+        switch phase {
+        case .greeting, .welcomed: effects.append(.disconnect(why: "the leaf is stopping"))
+        case .dialling, .ready, .stopped: break
+        }
+        advanceSoon()
+    }
+
+    public mutating func programStopped() { if let pendingExit { exit(code: pendingExit) } }
+
+    private mutating func exit(code: Int32) {
         guard !isStopped else { return }
         if sendsAhead { send(.leaving) }
         phase = .stopped

@@ -104,6 +104,9 @@ public enum LeafEffect: Equatable, Sendable {
     case adopt(LeafTaskID, as: AttemptID)
     /// Forget the task, and stop it if it runs.
     case drop(LeafTaskID, grace: TimeSpan)
+    /// Stop the program within the job's ``ScatterJob/stopWait``, and report no further result. Answered by
+    /// ``LeafMachine/programStopped()`` when all its processes are gone.
+    case stopProgram
 
     // Effects that schedule the machine's next step.
     /// Answered at once by ``LeafMachine/advance(_:now:)``.
@@ -112,6 +115,6 @@ public enum LeafEffect: Equatable, Sendable {
     case awaitEndOfTurn
     /// Answered by ``LeafMachine/woke()``.
     case wake(at: MonotonicTime)
-    /// Exit with this code. No further effect follows.
+    /// Kill what still runs, and exit with this code. No further effect follows.
     case exit(Int32)
 }

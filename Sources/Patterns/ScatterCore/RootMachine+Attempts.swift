@@ -40,10 +40,9 @@ extension RootMachine {
         var body: AttemptID?
     }
 
-    /// The time between SIGTERM and SIGKILL for a cancelled attempt.
-    private static func grace(for reason: CancelReason) -> TimeSpan {
-        reason == .superseded ? .milliseconds(40) : .milliseconds(500)
-    }
+    /// The time between SIGTERM and SIGKILL for a cancelled attempt. One that another attempt has superseded has nothing
+    /// worth saving, and could only disturb the other's files.
+    private func grace(for reason: CancelReason) -> TimeSpan { reason == .superseded ? .milliseconds(40) : stopWait }
 
     private mutating func record(_ event: AttemptEvent) { effects.append(.record(event)) }
 
@@ -166,7 +165,7 @@ extension RootMachine {
         case .cancel(let leaf, let attempt, let reason):
             record(.cancelled(attempt, reason))
             attempts[attempt]?.cancellation = reason
-            if let at = position(of: leaf) { cancel(attempt, at: at, grace: RootMachine.grace(for: reason), now: now) }
+            if let at = position(of: leaf) { cancel(attempt, at: at, grace: grace(for: reason), now: now) }
         case .recall(let leaf): if position(of: leaf) != nil { send(.recall, to: leaf) }
         case .accept(let shard, let id):
             forgetFailure(of: shard)

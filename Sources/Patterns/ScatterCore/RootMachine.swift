@@ -48,6 +48,7 @@ public struct RootMachine {
     let settings: RootSettings
     let jobID: String
     let spec: ScatterGatherSpec
+    let stopWait: TimeSpan
     let grid: Grid?
     let epoch: Int
     private let opensAt: MonotonicTime
@@ -88,6 +89,7 @@ public struct RootMachine {
         self.epoch = epoch
         jobID = job.id
         spec = job.spec
+        stopWait = job.stopWait
         grid = job.spec.grid.isEmpty ? nil : try? Grid(job.spec.grid)
         opensAt = now + (epoch - job.run > 1 ? RootMachine.adoptionTime : .zero)
         hasFiles = job.isOpen

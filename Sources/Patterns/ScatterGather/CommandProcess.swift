@@ -56,6 +56,7 @@ final class CommandProcess {
     private(set) var output: ResultBuffer
     private var isWidened = false
     private let memory = MemoryWatch()
+    private let sharedMemory: SharedMemoryWatch = SharedMemoryWatch()
     private let disk: DiskWatch
     private let peak: PeakMemory
     private(set) var errors: CommandErrors?
@@ -63,6 +64,7 @@ final class CommandProcess {
     let began: MonotonicTime
     private let scratch: String
     private var verdict: AttemptOutcome?
+    private var stopping: TreeStop?
     private let mark: String = String(UInt64.random(in: .min ... .max), radix: 16)
     private let spawned: ContinuousClock.Instant = .now
     /// The directory `$COTERIE_OUT`; nil for a setup, which has none.
@@ -155,14 +157,17 @@ final class CommandProcess {
 
     var input: ByteStream? { child?.input }
 
-    /// Ends the command early: SIGTERM to its processes after `delay`, and SIGKILL after the grace period.
-    func stop(as verdict: AttemptOutcome, after delay: TimeSpan = .zero, grace: TimeSpan) {
-        guard end == nil, self.verdict == nil else { return }
-        timer.start(after: delay) { [weak self] in
-            if self?.verdict == nil { self?.verdict = verdict }
-            self?.tree(withDaemons: true)?.signal(SIGTERM)
-            self?.timer.start(after: grace) { self?.kill() }
-        }
+    /// Stops the command once it has run for `time`.
+    func limit(to time: TimeSpan, wait: TimeSpan) {
+        timer.start(after: time) { [weak self] in self?.stop(as: .timedOut, wait: wait) }
+    }
+
+    /// Ends the command early, as ``TreeStop`` describes. Its outcome is `verdict`, whatever its exit code. A command
+    /// that is being stopped already keeps its verdict and its time.
+    func stop(as verdict: AttemptOutcome, wait: TimeSpan) {
+        guard end == nil, self.verdict == nil, let tree = tree(withDaemons: true) else { return }
+        self.verdict = verdict
+        stopping = TreeStop(tree, wait: wait, loop: loop)
     }
 
     func kill() { if end == nil { _ = tree(withDaemons: true)?.kill() } }
@@ -200,6 +205,7 @@ final class CommandProcess {
     }
 
     private func exited(_ status: ChildProcess.ExitStatus) {
+        if let stopping { return stopping.awaitRest { [self] in finish(status, killsBackground: false) } }
         guard case .exited = status, verdict == nil else {
             kill()
             return finish(status, killsBackground: false)
@@ -212,6 +218,7 @@ final class CommandProcess {
         let until: MonotonicTime = loop.now + CommandProcess.backgroundGrace
         loop.spawn { [self] in
             while loop.now < until, verdict == nil, hasBackground { await loop.sleep(.milliseconds(20)) }
+            guard stopping == nil else { return exited(status) }
             let killsBackground: Bool = verdict == nil && hasBackground
             _ = tree(withDaemons: verdict != nil || endsDaemons)?.kill()
             finish(status, killsBackground: killsBackground)
@@ -250,6 +257,7 @@ final class CommandProcess {
         if verdict == nil, let excess = disk.excess { verdict = .notStored(excess) }
         if verdict == nil, wasFull { verdict = .notStored("its disk was full") }
         if verdict == nil, let loss = JobFilesCopy.loss(after: directory) { verdict = .impossible(loss) }
+        if verdict != nil || status != .exited(0) { sharedMemory.removeLeftovers() }
         var facts = AttemptFacts()
         (facts.errorBytes, facts.outputBytes, facts.exitCode) = (
             standardError.count, Int(output.count), status.shellCode

@@ -48,8 +48,6 @@ public struct GatherLeafOptions: Sendable {
     public var scratch = environmentVariable("TMPDIR") ?? "/tmp"
     public var name = ProgramIdentity.current.name
     public var node = environmentVariable("COTERIE_NODE") ?? ""
-    /// The time between SIGTERM and SIGKILL for a command that has run too long.
-    public var grace = TimeSpan.seconds(2)
     /// After this long without a message from the root, the leaf connects again.
     public var rootSilence = TimeSpan.seconds(10)
 

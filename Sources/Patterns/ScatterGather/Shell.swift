@@ -52,7 +52,7 @@ struct Shell {
         }
         let trial: CommandProcess = try CommandProcess(
             loop: loop, words, in: directory, variables: [:], input: .null, scratch: scratch)
-        trial.stop(as: .timedOut, after: .seconds(60), grace: .zero)
+        trial.limit(to: .seconds(60), wait: .zero)
         let hasEnded = LoopCondition()
         trial.onEnd = { _ in hasEnded.signal() }
         while trial.end == nil { await hasEnded.wait() }

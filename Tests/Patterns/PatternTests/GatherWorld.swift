@@ -225,7 +225,6 @@ class GatherPods {
             options.scratch = directory.path
             options.name = "leaf-\(leaves.count)"
             options.node = "node-\(leaves.count)"
-            options.grace = .milliseconds(200)
             let leaf = GatherLeaf(
                 loop: test.loop, options: options, transport: cluster.transport(), report: test.report)
             leaf.onExit = { [weak self] code in self?.leafExits.append(code) }

@@ -103,6 +103,7 @@ private final class World {
                     now: now)
             case .awaitEndOfTurn: leaf.machine.turnEnded()
             case .wake(let time): leaf.wakeAt = time
+            case .stopProgram: leaf.machine.programStopped()
             case .flush, .linger, .exit: break
             default: Issue.record("\(effect)")
             }

@@ -306,6 +306,58 @@ private final class Leaf {
         #expect(leaf.change { $0.epochRead(newest) }.contains("run 0") == (newest == 1))
     }
 
+    // MARK: - Stopping
+
+    @Test func aStoppingLeafKeepsItsSlotAndItsRootUntilTheProgramIsGone() {
+        let leaf = Leaf.ready(sharesSlots: true)
+        leaf.give(0)
+        leaf.slots(.granted)
+        #expect(leaf.change { $0.stop(code: 143) } == ["stopProgram", "drop 0"])
+        leaf.wait(1_000)
+        #expect(leaf.give(1) == ["drop 1", "returned [1]"])
+        #expect(leaf.beat() == ["alive"])
+        #expect(leaf.receive(.stop).isEmpty, "a second reason to stop does not hurry the program")
+        #expect(leaf.change { $0.programStopped() } == ["leaving", "exit(143)"])
+    }
+
+    @Test func aStoppedAttemptIsNoSuccess() {
+        let leaf = Leaf.busy()
+        #expect(leaf.change { $0.stop(code: 143) }.last == "returned [11, 12, 13, 14]")
+        #expect(leaf.end(.exited(0)).isEmpty)
+    }
+
+    @Test func theEndOfAJobWaitsForACancelledShard() {
+        let leaf = Leaf.ready()
+        leaf.give(0)
+        #expect(leaf.receive(.cancel(AttemptID(0), grace: .seconds(2)), .stop) == ["drop 0", "stopProgram"])
+        #expect(leaf.change { $0.programStopped() } == ["leaving", "exit(0)"])
+    }
+
+    @Test(arguments: [true, false]) func aStoppingLeafTellsNoNewRootThatItIsIdle(isGreeting: Bool) {
+        let leaf = Leaf.ready()
+        leaf.give(0)
+        leaf.change { $0.disconnected() }
+        if isGreeting { leaf.change { $0.connected(through: nil) } }
+        let effects = leaf.change { $0.stop(code: 143) }
+        #expect(effects.contains(#"disconnect(why: "the leaf is stopping")"#) == isGreeting)
+        leaf.change { $0.disconnected() }
+        #expect(leaf.change { $0.connected(through: nil) }.isEmpty)
+    }
+
+    @Test(arguments: [true, false]) func theEndOfALeaseKillsAtOnce(isStopping: Bool) {
+        let leaf = Leaf()
+        leaf.job.spec.here = "/shared"
+        leaf.connect(epoch: 1)
+        leaf.change { $0.didSetUp(leaf.job) }
+        leaf.give(0)
+        let own = LeafLeases.Leaf(node: "n", isRenewed: true, isMovable: true)
+        leaf.change { $0.leasesRead(LeafLeases(leaves: ["p": own], grace: .seconds(3)), now: leaf.now) }
+        #expect(leaf.change { $0.epochRead(1) }.contains("run 0"))
+        if isStopping { leaf.change { $0.stop(code: 143) } }
+        leaf.wait(4_000)
+        #expect(leaf.beat() == ["leaving", "exit(75)"])
+    }
+
     @Test func aJobThatIsNotReplicatedKeepsNothing() {
         let leaf = Leaf()
         leaf.change { $0.connected(through: nil) }

@@ -19,6 +19,7 @@ final class CommandRunner: ShardRunner {
 
     private let loop: EventLoop
     private let spec: ScatterGatherSpec
+    private let stopWait: TimeSpan
     private let options: GatherLeafOptions
     private let workspace: Workspace
     private let grid: Grid?
@@ -29,12 +30,13 @@ final class CommandRunner: ShardRunner {
     private let references: JobHandle?
 
     init(
-        loop: EventLoop, spec: ScatterGatherSpec, options: GatherLeafOptions, workspace: Workspace,
+        loop: EventLoop, spec: ScatterGatherSpec, stopWait: TimeSpan, options: GatherLeafOptions, workspace: Workspace,
         resolvingThrough references: JobHandle? = nil
     ) {
         self.references = references
         self.loop = loop
         self.spec = spec
+        self.stopWait = stopWait
         self.options = options
         self.workspace = workspace
         grid = spec.grid.isEmpty ? nil : try? Grid(spec.grid)
@@ -79,10 +81,18 @@ final class CommandRunner: ShardRunner {
     }
 
     func cancel(_ task: ShardTask, grace: TimeSpan) {
-        if task === current { process?.stop(as: .cancelled, grace: grace) }
+        if task === current { process?.stop(as: .cancelled, wait: grace) }
     }
 
-    func stop() {
+    func stop(then: @escaping () -> Void) {
+        onEnd = nil
+        onGiveUp = nil
+        guard let process, process.end == nil else { return then() }
+        process.onEnd = { _ in then() }
+        process.stop(as: .cancelled, wait: stopWait)
+    }
+
+    func kill() {
         onEnd = nil
         process?.kill()
     }
@@ -142,7 +152,7 @@ final class CommandRunner: ShardRunner {
         self.process = process
         if !spec.eachJobs.isEmpty { process.returnedPaths = resolved?.paths }
         process.onEnd = { [weak self] in self?.ended(task, $0) }
-        if let time { process.stop(as: .timedOut, after: time, grace: options.grace) }
+        if let time { process.limit(to: time, wait: stopWait) }
     }
 
     private func ended(_ task: ShardTask, _ end: CommandProcess.End) {

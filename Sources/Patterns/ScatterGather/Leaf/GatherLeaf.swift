@@ -31,6 +31,8 @@ public final class GatherLeaf: SuppliedContainer {
     private let disk: FullDisk
     /// The failures that wait for the answer of ``disk``. No shard starts meanwhile.
     private var openFailures: Int = 0
+    /// The callbacks of ``stop(_:)``.
+    private var afterExit: [() -> Void] = []
 
     public init(
         loop: EventLoop, options: GatherLeafOptions, transport: any GatherTransport,
@@ -66,9 +68,12 @@ public final class GatherLeaf: SuppliedContainer {
         }
     }
 
+    /// A second call does not hurry the leaf, because at a host's shutdown it gets SIGTERM from both the system and its
+    /// node.
     public func stop(_ done: @escaping () -> Void) {
+        guard !machine.isStopped else { return done() }
+        afterExit.append(done)
         change { $0.stop(code: 143) }
-        done()
     }
 
     // MARK: - What the machine decides
@@ -134,6 +139,9 @@ public final class GatherLeaf: SuppliedContainer {
             guard let task = tasks.removeValue(forKey: id) else { return }
             task.isDropped = true
             runner?.cancel(task, grace: grace)
+        case .stopProgram:
+            guard let runner else { return machine.programStopped() }
+            runner.stop { [self] in change { $0.programStopped() } }
         case .advance: machine.advance(conditions, now: loop.now)
         case .awaitEndOfTurn: loop.beforeWaiting { [self] in change { $0.turnEnded() } }
         case .wake(let time): alarm.start(at: time) { [weak self] in self?.change { $0.woke() } }
@@ -144,10 +152,10 @@ public final class GatherLeaf: SuppliedContainer {
     // MARK: - The connection
 
     private func connect() async {
-        while !machine.isStopped {
+        while !machine.isEnding {
             do {
                 let stream = try await transport.dial("\(options.root)/leaf", timeout: .seconds(2))
-                guard !machine.isStopped else { return stream.close() }
+                guard !machine.isEnding else { return stream.close() }
                 let channel = GatherChannel(
                     stream, loop: loop, onMessage: { [weak self] in self?.received($0) },
                     onClosed: { [weak self] in self?.lost($0) })
@@ -157,7 +165,7 @@ public final class GatherLeaf: SuppliedContainer {
                 change { $0.connected(through: stream.node) }
                 while self.channel != nil { await isDisconnected.wait() }
             } catch {
-                if !machine.isStopped, outage.add(error, now: loop.now) {
+                if !machine.isEnding, outage.add(error, now: loop.now) {
                     report("leaf: cannot reach \(options.root): \(error.message); trying again")
                 }
                 let document = try? await transport.leaf(options.name, of: options.gather)
@@ -177,7 +185,7 @@ public final class GatherLeaf: SuppliedContainer {
     private func lost(_ why: String) {
         channel = nil
         if machine.peer != nil { outage.end() }
-        if !machine.isStopped { report("leaf: the connection to \(options.root) is lost: \(why)") }
+        if !machine.isEnding { report("leaf: the connection to \(options.root) is lost: \(why)") }
         change { $0.disconnected() }
         isDisconnected.signal()
     }
@@ -192,7 +200,7 @@ public final class GatherLeaf: SuppliedContainer {
             try workspace.add(file)
         }
         try workspace.furnish()
-        use(CommandRunner(loop: loop, spec: spec, options: options, workspace: workspace))
+        use(CommandRunner(loop: loop, spec: spec, stopWait: StopWait.usual, options: options, workspace: workspace))
         machine.didFurnish()
     }
 
@@ -218,7 +226,7 @@ public final class GatherLeaf: SuppliedContainer {
     }
 
     private func setUp(_ job: ScatterJob) {
-        runner?.stop()
+        runner?.kill()
         runner = nil
         workspace = nil
         slot?.close()
@@ -243,11 +251,11 @@ public final class GatherLeaf: SuppliedContainer {
         use(
             job.spec.streamLeaf
                 ? StreamRunner(
-                    loop: loop, spec: job.spec, options: options, workspace: workspace,
+                    loop: loop, spec: job.spec, stopWait: job.stopWait, options: options, workspace: workspace,
                     hasMore: { [weak self] in self?.machine.hasUnstartedShards ?? false },
                     onRoom: { [weak self] in self?.change { $0.drained() } })
                 : CommandRunner(
-                    loop: loop, spec: job.spec, options: options, workspace: workspace,
+                    loop: loop, spec: job.spec, stopWait: job.stopWait, options: options, workspace: workspace,
                     resolvingThrough: job.hasReferenceShards ? handle : nil))
         change { $0.didSetUp(job) }
     }
@@ -365,7 +373,7 @@ public final class GatherLeaf: SuppliedContainer {
     }
 
     private func exit(_ code: Int32) {
-        runner?.stop()
+        runner?.kill()
         if code == LeafLeases.fencedCode {
             report("leaf: stopped its shard, because the cluster has been out of reach for the grace period")
         }
@@ -381,5 +389,6 @@ public final class GatherLeaf: SuppliedContainer {
         isDisconnected.signal()
         transport.close()
         onExit.take()?(code)
+        for done in exchange(&afterExit, with: []) { done() }
     }
 }

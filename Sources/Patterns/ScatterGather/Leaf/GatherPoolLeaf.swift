@@ -55,8 +55,11 @@ public final class GatherPoolLeaf: SuppliedContainer {
     public func stop(_ done: @escaping () -> Void) {
         isStopped = true
         dismiss()
-        onExit?(0)
-        done()
+        loop.spawn { [self] in
+            await untilLeafHasEnded()
+            onExit.take()?(0)
+            done()
+        }
     }
 
     private func serve(_ stream: any GatherStream) async {
@@ -67,6 +70,12 @@ public final class GatherPoolLeaf: SuppliedContainer {
             await hasChanged.wait(atMost: .seconds(1), on: loop)
         }
         dismiss()
+        // The pool would give this process another job while the last one's command still uses its cores.
+        await untilLeafHasEnded()
+    }
+
+    private func untilLeafHasEnded() async {
+        while leaf != nil { await hasChanged.wait(atMost: .milliseconds(100), on: loop) }
     }
 
     private func work(_ words: [String]) {
@@ -78,9 +87,11 @@ public final class GatherPoolLeaf: SuppliedContainer {
     }
 
     private func dismiss() {
-        leaf?.stop {}
+        leaf?.stop { [self] in
+            leaf = nil
+            hasChanged.signal()
+        }
         channel?.close()
-        leaf = nil
         channel = nil
         hasChanged.signal()
     }

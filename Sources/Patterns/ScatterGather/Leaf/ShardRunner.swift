@@ -111,6 +111,9 @@ protocol ShardRunner: AnyObject {
     var running: RunningCommand? { get }
     func run(_ task: ShardTask)
     func cancel(_ task: ShardTask, grace: TimeSpan)
+    /// Stops the running command in order, and calls `then` when its processes are gone, perhaps at once. No other
+    /// callback follows.
+    func stop(then: @escaping () -> Void)
     /// Kills the running command. No callback follows.
-    func stop()
+    func kill()
 }

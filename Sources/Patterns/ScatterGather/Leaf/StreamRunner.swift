@@ -24,7 +24,8 @@ final class StreamRunner: ShardRunner {
     private lazy var windowLimit = min(
         spec.environment["COTERIE_STREAM_WINDOW"].flatMap { Int($0) } ?? .max, StreamRunner.largestWindow)
     var hasRoom: Bool {
-        suspects.isEmpty && !isProbing && sent.count < window && process?.isCongested != true && held.allowsRequest
+        suspects.isEmpty && !isProbing && !hasTimedOut && sent.count < window && process?.isCongested != true
+            && held.allowsRequest
     }
     var isIdle: Bool { sent.isEmpty && suspects.isEmpty }
     var running: RunningCommand? {
@@ -33,6 +34,7 @@ final class StreamRunner: ShardRunner {
 
     private let loop: EventLoop
     private let spec: ScatterGatherSpec
+    private let stopWait: TimeSpan
     private let options: GatherLeafOptions
     private let workspace: Workspace
     private var process: StreamProcess?
@@ -48,6 +50,7 @@ final class StreamRunner: ShardRunner {
     private var pace = Double(StreamRunner.horizon.nanoseconds)
     private var hasTimedOut = false
     private var memory = MemoryWatch()
+    private var sharedMemory: SharedMemoryWatch?
     private var disk: DiskWatch?
     /// When the working directory may be searched for written files again.
     private var nextSearch: ContinuousClock.Instant = .now
@@ -58,10 +61,11 @@ final class StreamRunner: ShardRunner {
     ///   - hasMore: whether the leaf has shards that it has not passed to this runner yet.
     ///   - onRoom: called when ``hasRoom`` may have become true, although no task has ended.
     init(
-        loop: EventLoop, spec: ScatterGatherSpec, options: GatherLeafOptions, workspace: Workspace,
+        loop: EventLoop, spec: ScatterGatherSpec, stopWait: TimeSpan, options: GatherLeafOptions, workspace: Workspace,
         hasMore: @escaping () -> Bool, onRoom: @escaping () -> Void
     ) {
         (self.loop, self.spec, self.options, self.workspace, lastAnswer) = (loop, spec, options, workspace, loop.now)
+        self.stopWait = stopWait
         timer = LoopTimer(loop: loop)
         held = HeldAnswers(loop: loop, spec: spec, hasMore: hasMore)
         held.onRoom = onRoom
@@ -89,14 +93,25 @@ final class StreamRunner: ShardRunner {
     }
 
     /// A request cannot be withdrawn from the process, so the answer for a cancelled task is just ignored. The process
-    /// is killed only if a user has cancelled the shard that it is working on.
+    /// is stopped only if a user has cancelled the shard that it is working on.
     func cancel(_ task: ShardTask, grace: TimeSpan) { if task.isInterrupted, task === sent.first { awaitAnswer() } }
 
-    func stop() {
-        (onEnd, onGiveUp, suspects) = (nil, nil, FIFO())
+    func stop(then: @escaping () -> Void) {
+        endCallbacks()
+        guard let process else { return then() }
+        process.onExit = { _ in then() }
+        process.stop(wait: stopWait)
+    }
+
+    func kill() {
+        endCallbacks()
         disk?.finish()
         process?.onExit = nil
         process?.kill()
+    }
+
+    private func endCallbacks() {
+        (onEnd, onGiveUp, suspects) = (nil, nil, FIFO())
         timer.close()
         held.close()
     }
@@ -106,6 +121,7 @@ final class StreamRunner: ShardRunner {
         let variables: [String: String] = shell.prepare(
             spec.withholding(spec.environment.merging(options.variables) { $1 }))
         memory = MemoryWatch()
+        sharedMemory = SharedMemoryWatch()
         disk = DiskWatch(options.scratch, loop: loop)
         let process = try StreamProcess(
             loop: loop,
@@ -139,9 +155,9 @@ final class StreamRunner: ShardRunner {
     private func awaitAnswer() {
         lastAnswer = loop.now
         guard let time = sent.first?.timeLeft(limit: spec.shardTimeout, now: lastAnswer) else { return timer.stop() }
-        timer.start(after: time) { [weak self] in
+        timer.start(after: time) { [weak self, stopWait] in
             self?.hasTimedOut = true
-            self?.process?.kill()
+            self?.process?.stop(wait: stopWait)
         }
     }
 
@@ -179,6 +195,7 @@ final class StreamRunner: ShardRunner {
         timer.stop()
         let ranOutOfMemory: Bool = memory.hasKilled
         disk?.finish()
+        if hasTimedOut || exit.status != .exited(0) { sharedMemory?.removeLeftovers() }
         if let fault = exit.fault, !ranOutOfMemory, disk?.excess == nil { return giveUp(fault) }
         if spec.strict, isIdle, exit.status != .exited(0) || held.hasKilled { return failAtEnd(exit.status) }
         held.ended(hasAnsweredAll: sent.isEmpty)

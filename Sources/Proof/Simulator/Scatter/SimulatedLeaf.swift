@@ -107,7 +107,12 @@ extension World {
             // (`here`) relies on that. So only leaves of other jobs may outlive their pods.
             leaf.stopsAt = now + (!isCalm && leaf.job?.spec.here == nil && chance(0.5) ? random(0..<2_000_000) : .zero)
         }
-        if let time = leaf.stopsAt, time <= now { return try change(leaf) { machine, _ in machine.stop(code: 143) } }
+        if let time = leaf.stopsAt, time <= now {
+            try change(leaf) { machine, _ in machine.stop(code: 143) }
+            // A leaf in a shared directory must not outlive its pod, so its program gets no time.
+            if leaf.job?.spec.here != nil { try change(leaf) { machine, _ in machine.programStopped() } }
+            if leaf.isGone { return }
+        }
         if !isCalm, chance(0.001) {
             // The leaf crashes, and its pod starts the container again.
             scatter.startedPods.remove(leaf.place)
@@ -119,7 +124,7 @@ extension World {
         // An agent that cannot follow the log relays nothing after its grace period.
         let isCutOff: Bool = now - (hosts[leaf.place.host].detachedSince ?? now) >= settings.silentNodeGrace
         if leaf.root != nil, isCutOff || hasReplacedRoot(leaf) { try disconnect(leaf) }
-        if leaf.root == nil, !isCutOff { try dialRoot(for: leaf) }
+        if leaf.root == nil, !isCutOff, !leaf.machine.isEnding { try dialRoot(for: leaf) }
         let time: MonotonicTime = hosts[leaf.place.host].localTime(now)
         if let wakeAt = leaf.wakeAt, wakeAt <= time {
             leaf.wakeAt = nil
@@ -220,9 +225,13 @@ extension World {
             leaf.tasks[id] = nil
             // Cancel the running shard only if the job starts a process for each shard. With `streamLeaf`, one
             // long-running process answers all shards, and cannot abandon one.
-            if leaf.running.first == id, leaf.job?.spec.streamLeaf == false {
+            if leaf.running.first == id, leaf.job?.spec.streamLeaf == false, !leaf.machine.isEnding {
                 finishWork(at: leaf, as: .cancelled, after: random(100..<40_000))
             }
+        case .stopProgram:
+            // The program finishes no shard any more, but keeps its slot until it has saved its work.
+            leaf.work += 1
+            later(leaf, 100..<(!isCalm && chance(0.2) ? 2_000_000 : 40_000)) { machine, _ in machine.programStopped() }
         case .advance: leaf.machine.advance(conditions(of: leaf), now: hosts[leaf.place.host].localTime(now))
         case .awaitEndOfTurn: leaf.awaitsEndOfTurn = true
         case .wake(let time): leaf.wakeAt = time
@@ -314,6 +323,7 @@ extension World {
         guard let task = leaf.tasks[id], let job = leaf.job, leaf.running.count < leaf.window else {
             throw Violation("\(leaf.pod) starts a shard for which its program has no room")
         }
+        if leaf.machine.isEnding { throw Violation("\(leaf.pod) starts a shard while it is stopping") }
         note(46, UInt64(leaf.place.host), UInt64(task.shard), text: "\(leaf.pod) runs shard \(task.shard)")
         try scatter.runs.started(task.shard, of: job, isHealthy: settings.isHealthy)
         try checkOneWriter(of: task.shard, in: job, at: leaf)
