@@ -38,6 +38,9 @@ extension NodeCore {
             guard case .gather(let job) = pod.owner else { return pod.isPinned || !fitsElsewhere }
             return census?.hasOtherNodes(job, than: id) != true
         }
+        let jobs: [ScatterJob] = Set(pods.filter(isWorking).compactMap(\.gather)).compactMap { state.scatter[$0] }
+        let podNames: Set<String> = Set(pods.map(\.name))
+        let shards: Int = jobs.reduce(0) { $0 + $1.status.runningShards.count { podNames.contains($0.pod) } }
         return .pairs([
             "id": .string(id.description), "name": .string(displayName(id)),
             "running": .bool(membership.member(id)?.state.isPresent ?? false),
@@ -45,7 +48,8 @@ extension NodeCore {
             "emptying": .bool(state.scheduling.has(.emptying, id)), "homes": JSONValue(roster.homes.count { $0 != id }),
             "jobBytes": JSONValue(data.bytes), "soleJobBytes": JSONValue(data.soleBytes),
             "soleJobs": .strings(data.soleJobs), "pods": names { _ in true }, "working": names(where: isWorking),
-            "tied": names(where: isTied),
+            "tied": names(where: isTied), "runningShards": JSONValue(shards),
+            "stopWaitMilliseconds": .int(jobs.map(\.stopWait.milliseconds).max() ?? 0),
         ])
     }
 }
