@@ -93,7 +93,9 @@ def test_a_cluster_grows_restarts_and_is_deleted(desk, hosts):
     nothing_runs(hosts)
     desk.run("coterie up --detach --name coterie")
     assert "kept" in desk.run("coterie queue reserve mail")
-    desk.run("coterie down --delete-data")
+    desk.run("coterie scatter --detach --name long --index 1 --leaf 'sleep 600'")
+    until("the root reports the shard", lambda: re.search(r"^gather-long-leaf-\d+ .* 0$", desk.run("coterie describe gather long"), re.M))
+    desk.run("coterie down --delete-data", says=["stopping 1 running shard"])
     nothing_is_left(hosts)
     assert desk.json("coterie clusters")["logins"] == []
 

@@ -254,8 +254,12 @@ package struct DrainCommand: ParsableCommand {
         try Invocation.withClientAndLoop { client, loop in
             let id: NodeID = try await memberID(node, client)
             guard finish else {
+                let work: RunningWork = await RunningWork(on: id, asking: client)
                 _ = try await client.schedule(.drain(id))
-                return Invocation.show(["draining": .string(node)]) { _ in "\(node) is cordoned and its pods move\n" }
+                work.announce()
+                return Invocation.show(["draining": .string(node), "stoppedShards": .int(work.shards)]) { _ in
+                    "\(node) is cordoned and its pods move\n"
+                }
             }
             guard let departure = try await Departure(of: id.description, client, loop) else {
                 throw CoterieError(

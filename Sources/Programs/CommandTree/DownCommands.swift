@@ -2,7 +2,9 @@
 import API
 import ArgumentParser
 import Client
+import ClusterCommands
 import CommandKit
+import EventLoop
 import Glibc
 import Model
 import NodeCommands
@@ -85,7 +87,7 @@ struct DownCommand: ParsableCommand {
         abstract: "Stop a cluster that `up` started.",
         discussion: """
             Without a name the one that commands reach: started last, and still running. Nodes hand over and stop their pods; after 40 \
-            seconds they are killed. A directory that `up` made itself is removed.
+            seconds they are killed, or later if a job's template gives its shards more time. A directory that `up` made itself is removed.
 
             A cluster of `up --hosts` is stopped through ssh, and keeps its data unless --delete-data is given. Hosts that cannot be \
             reached are named, and the exit code is 1. On a machine that does not know the cluster, name one of its hosts with --hosts.
@@ -129,7 +131,9 @@ struct DownCommand: ParsableCommand {
         }
         if all { return try DownCommand.stopAll(records) }
         let record = try chosen(among: records)
-        Invocation.show(try DownCommand.stop(record), human: DownCommand.text)
+        try Invocation.runLoop { loop in
+            Invocation.show(try await DownCommand.stop(record, loop: loop), human: DownCommand.text)
+        }
         let others = records.filter { $0 != record && $0.isAlive }.map(\.name)
         if !others.isEmpty {
             writeError(
@@ -140,8 +144,9 @@ struct DownCommand: ParsableCommand {
     }
 
     private static func stopAll(_ records: [ClusterRecord]) throws {
-        let local: [JSONValue] = try records.map { try DownCommand.stop($0) }
         try Invocation.runLoop { loop in
+            var local: [JSONValue] = []
+            for record in records { local.append(try await DownCommand.stop(record, loop: loop)) }
             var remote: [JSONValue] = []
             for record in try HostsRecord.names.compactMap(HostsRecord.named) {
                 remote.append(try await HostsDown(record, loop: loop).stop(deleting: false))
@@ -222,15 +227,17 @@ struct DownCommand: ParsableCommand {
     }
 
     /// Stops the nodes and removes the cluster from the registry.
-    private static func stop(_ record: ClusterRecord) throws(CoterieError) -> JSONValue {
+    private static func stop(_ record: ClusterRecord, loop: EventLoop) async throws(CoterieError) -> JSONValue {
         let running = record.runningNodes
-        try NodeProcess.stop(running)
+        let work: RunningWork = await RunningWork(inDirectories: running.map(\.directory), loop: loop)
+        work.announce()
+        try NodeProcess.stop(running, with: work)
         try ClusterRegistry.update { (records: inout [ClusterRecord]) throws(CoterieError) in
             ClusterRegistry.forget(record, in: &records)
         }
         return [
             "name": .string(record.name), "stopped": JSONValue(running.count), "data": .string(record.data),
-            "pids": .array(running.map { JSONValue(Int($0.pid)) }),
+            "pids": .array(running.map { JSONValue(Int($0.pid)) }), "stoppedShards": .int(work.shards),
         ]
     }
 

@@ -1,6 +1,7 @@
 // Starts the processes of a local cluster, waits until all nodes agree, and watches them until they are stopped.
 // Confined to the event loop.
 import Client
+import ClusterCommands
 import CommandKit
 import EventLoop
 import Glibc
@@ -21,7 +22,6 @@ package final class ClusterRun {
 
     /// The time limit for the nodes to find each other and agree.
     private static let timeout = TimeSpan.seconds(60)
-    private static let stopTimeout = TimeSpan.seconds(40)
 
     private final class Child {
         let node: LocalNode
@@ -148,8 +148,11 @@ package final class ClusterRun {
     }
 
     private func stopAll() async {
+        let running: [String] = children.filter { $0.end == nil && $0.isReady }.map(\.node.directory)
+        let work: RunningWork = await RunningWork(inDirectories: running, loop: loop)
+        work.announce()
         for child in children where child.end == nil { child.process?.kill(signal: SIGTERM) }
-        let deadline = loop.now + ClusterRun.stopTimeout
+        let deadline = loop.now + work.agentTimeout
         alarm.start(at: deadline) { [weak self] in self?.wake() }
         while children.contains(where: { $0.end == nil }) && loop.now < deadline { await somethingHappens() }
         for child in children where child.end == nil { child.process?.kill(signal: SIGKILL) }

@@ -2,6 +2,7 @@
 // processes.
 import CPlatform
 import Client
+import ClusterCommands
 import CommandKit
 import Glibc
 import Model
@@ -144,10 +145,10 @@ package struct LocalCluster: Sendable {
 }
 
 extension NodeProcess {
-    /// Asks all processes to stop and returns when they have ended. Kills those that have not ended after 40 seconds.
-    package static func stop(_ processes: [NodeProcess]) throws(CoterieError) {
+    /// Asks all processes to stop and returns when they have ended. Kills those that take longer than `work` allows.
+    package static func stop(_ processes: [NodeProcess], with work: RunningWork = RunningWork()) throws(CoterieError) {
         for process in processes { kill(process.pid, SIGTERM) }
-        var left = wait(for: processes, milliseconds: 40_000)
+        var left = wait(for: processes, milliseconds: Int(work.agentTimeout.milliseconds))
         for process in left {
             writeError("coterie: \(process.directory) did not stop in time and is killed")
             kill(process.pid, SIGKILL)

@@ -1,4 +1,5 @@
 // One host of a command that works through ssh, and what the command has found out about it. Confined to the event loop.
+import ClusterCommands
 import CommandKit
 import EventLoop
 import Model
@@ -12,6 +13,8 @@ final class ClusterHost {
     var autostart: String?
     /// Whether this command has stopped a running node there.
     var wasStopped: Bool = false
+    /// What `down` has found running there.
+    var work: RunningWork = RunningWork()
 
     init(_ host: SSHHost, loop: EventLoop) {
         link = HostLink(host, loop: loop)

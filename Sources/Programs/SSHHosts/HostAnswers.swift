@@ -1,4 +1,5 @@
 // What a host answers to a ``HostRequest``.
+import ClusterCommands
 import CommandKit
 
 struct Acknowledgement: HostMessage {
@@ -256,6 +257,13 @@ struct KeepAnswer: HostMessage {
     mutating func fields(_ field: inout MessageFields) {
         field("autostart", &autostart)
         field("note", &note)
+    }
+}
+
+extension RunningWork: HostMessage {
+    mutating func fields(_ field: inout MessageFields) {
+        field("shards", &shards)
+        field("waitMilliseconds", &waitMilliseconds)
     }
 }
 

@@ -75,11 +75,12 @@ final class HostLink {
         copiedBytes += bytes.count
     }
 
+    /// - Parameter extra: how much longer than usual the host may take.
     @discardableResult
-    func ask<Order: HostRequest>(_ request: Order) async throws(CoterieError) -> Order.Answer {
+    func ask<Order: HostRequest>(_ request: Order, extra: TimeSpan = .zero) async throws(CoterieError) -> Order.Answer {
         let order: JSONValue = request.json.adding("verb", .string(Order.verb.rawValue))
         if ssh.status == nil { ssh.process?.input?.write((order.text() + "\n").utf8) }
-        let timeout: TimeSpan = SSHConnection.longTimeout + Invocation.options.timeout
+        let timeout: TimeSpan = SSHConnection.longTimeout + Invocation.options.timeout + extra
         let answer: JSONValue = try HostLink.answer(in: try await ssh.line(within: timeout))
         do { return try Order.Answer(json: answer) } catch {
             throw CoterieError(.failed, "its answer to \(Order.verb.rawValue) is incomplete: \(error.message)")

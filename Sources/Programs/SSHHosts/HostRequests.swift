@@ -1,10 +1,11 @@
 // The requests that a ``HostLink`` sends, and a ``HostSession`` carries out. Both ends always run the same build.
+import ClusterCommands
 import CommandKit
 import Wire
 
 enum HostVerb: String {
     case claim, identify, look, listen, start, awaitMembership, probe, joinToken, logIn, renew, remove, keep, status
-    case settle, stop, runningPeers, endOfLog, storeList, reset, recover
+    case settle, work, stop, runningPeers, endOfLog, storeList, reset, recover
 }
 
 protocol HostRequest: HostMessage {
@@ -178,13 +179,23 @@ enum Request {
         mutating func fields(_ field: inout MessageFields) { field("members", &members) }
     }
 
+    /// Asks which shards a stop would end.
+    struct Work: HostRequest {
+        typealias Answer = RunningWork
+        static let verb: HostVerb = .work
+    }
+
     /// Stops the node, so that it also stays stopped after a reboot.
     struct Stop: HostRequest {
         typealias Answer = StopAnswer
         static let verb: HostVerb = .stop
         var deletes: Bool = false
+        var work: RunningWork = RunningWork()
 
-        mutating func fields(_ field: inout MessageFields) { field("delete", &deletes) }
+        mutating func fields(_ field: inout MessageFields) {
+            field("delete", &deletes)
+            field("work", &work)
+        }
     }
 
     /// Asks the peers at their last addresses.

@@ -143,6 +143,7 @@ package final class HostSession {
                 try await client.query(.status), hosts: count, client, loop)
             try await node.publishLoginEnvironment(client, loop: loop)
             return status
+        case .work: return await RunningWork(inDirectories: [node.data], loop: loop).json
         case .stop: return try await answer(Request.Stop.self, with: stop)
         }
     }
@@ -194,7 +195,7 @@ package final class HostSession {
             guard Autostart.installed(in: node) == nil else { throw error }
             note = "\(error)"
         }
-        let wasRunning: Bool = try await node.stop(loop: loop)
+        let wasRunning: Bool = try await node.stop(with: order.work, loop: loop)
         if order.deletes {
             try await node.delete(loop: loop)
             isDisposable = false

@@ -9,6 +9,7 @@
 //     data/hosts.json     the ``HostList``; members.json has the full members, also those that `up` did not start
 //     data/login.*        the owner's login (``HostedCluster``)
 import Client
+import ClusterCommands
 import CommandKit
 import EventLoop
 import Glibc
@@ -182,9 +183,9 @@ struct HostedNode {
     }
 
     /// Stops the agent and its keeper. Returns whether an agent was running.
-    func stop(loop: EventLoop) async throws(CoterieError) -> Bool {
+    func stop(with work: RunningWork = RunningWork(), loop: EventLoop) async throws(CoterieError) -> Bool {
         let agent: Int32? = NodeProcess.running(in: data)
-        if let agent { try NodeProcess.stop([NodeProcess(directory: data, pid: agent)]) }
+        if let agent { try NodeProcess.stop([NodeProcess(directory: data, pid: agent)], with: work) }
         // A keeper ends by itself after its agent, once it has refreshed the files. If its agent has not opened the
         // data directory yet, only a signal to their process group reaches it.
         for signal in [agent == nil ? SIGTERM : 0, SIGKILL] {

@@ -1,4 +1,5 @@
 // `coterie down` for a cluster that `coterie up --hosts` has started.
+import ClusterCommands
 import CommandKit
 import EventLoop
 import Model
@@ -32,7 +33,12 @@ package struct HostsDown {
     }
 
     private func stop(_ survey: HostsSurvey, deleting: Bool) async throws(CoterieError) -> JSONValue {
-        await survey.carryOut(survey.steps(try survey.plan.down(deleting: deleting)))
+        let steps: HostsSurvey.Steps = survey.steps(try survey.plan.down(deleting: deleting))
+        let ending: [ClusterHost] = steps.hosts(.stop, .stopAndForget, .delete)
+        await ending.each(on: loop) { $0.work = (try? await $0.link.ask(Request.Work())) ?? RunningWork() }
+        let work: RunningWork = RunningWork(ending.map(\.work))
+        work.announce()
+        await survey.carryOut(steps)
         survey.hosts.tellFailures()
         let (unlisted, workers): ([String], [String]) = survey.plan.unlisted(deleting: deleting)
         if !workers.isEmpty {
@@ -58,6 +64,7 @@ package struct HostsDown {
             "name": .string(isRecorded ? record.shownName : record.cluster),
             "stopped": JSONValue(survey.hosts.count(where: \.wasStopped)),
             "deleted": .bool(deleting), "unreached": .strings(left.map(\.name) + unlisted),
+            "stoppedShards": .int(work.shards),
             "hosts": .strings(isRecorded ? [] : survey.hosts.filter(survey.isOurs).map(\.name)),
         ]
     }

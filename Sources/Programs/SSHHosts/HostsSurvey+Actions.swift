@@ -53,7 +53,8 @@ extension HostsSurvey {
     }
 
     private func stop(_ host: ClusterHost, deletes: Bool = false) async throws(CoterieError) {
-        let answer: StopAnswer = try await host.link.ask(Request.Stop(deletes: deletes))
+        let answer: StopAnswer = try await host.link.ask(
+            Request.Stop(deletes: deletes, work: host.work), extra: host.work.wait)
         if let note = answer.note { writeWarning("\(host.name): \(note)") }
         host.wasStopped = answer.wasRunning
     }
