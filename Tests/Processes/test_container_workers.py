@@ -1,16 +1,21 @@
 """Container workers as plain processes without root. scripts/check kubernetes runs them on Kubernetes."""
 
+import http.server
+import json
 import pwd
 import re
 import signal
+import ssl
 import subprocess
 import sys
+import threading
+import time
 import urllib.request
 from pathlib import Path
 
 import pytest
 import stand_ins
-from cluster import REPOSITORY, TIMEOUT, Node, until, workspace
+from cluster import REPOSITORY, TIMEOUT, Node, isolate_mounts, until, workspace
 
 OLD, NEW = ("sha256:" + digit * 64 for digit in "21")
 CACHED = ("scatter", "--cache", "--index", "2", "--leaf", "echo $EDITION")
@@ -24,6 +29,37 @@ def cluster(new_cluster, programs):
         made.nodes[0].flags.append("--container-workers")
         with made:
             yield made
+
+
+@pytest.fixture
+def kubernetes():
+    """An API server that knows one pod. Yields the pod, and the variables that lead to the server."""
+    spec = {"containers": [{"name": "worker", "image": f"tools@{OLD}"}]}
+    pod = {"spec": spec, "status": {"containerStatuses": [{"name": "worker", "containerID": "1", "state": {"running": {}}}]}}
+
+    class Handler(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            body = json.dumps(pod).encode()
+            self.send_response(200)
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body)
+
+    isolate_mounts()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", "/var/run"], check=True, timeout=TIMEOUT)
+    account = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+    account.mkdir(parents=True)
+    for name in ("token", "namespace"):
+        (account / name).write_text("test")
+    command = "openssl req -x509 -newkey ed25519 -nodes -keyout key -out ca.crt -subj /CN=api -addext subjectAltName=IP:127.0.0.1"
+    subprocess.run(command.split(), cwd=account, check=True, capture_output=True, timeout=TIMEOUT)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(account / "ca.crt", account / "key")
+    with http.server.HTTPServer(("127.0.0.1", 0), Handler) as server:
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield pod, {"KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT": str(server.server_port)}
+        server.shutdown()
 
 
 def workers(cluster):
@@ -83,6 +119,39 @@ def test_a_rollout_mixes_no_images(cluster):
     done = client.attempt("gather", "retry", job)
     assert done.stdout == "old\nnew\nnew\nnew\n" and "1 of 4 shards keep the results that they made in an earlier image" in done.stderr
     until("the old worker is forgotten", lambda: workers(cluster) == client.json("status")["workers"] == ["n2"])
+
+
+@pytest.mark.parametrize("flags", [[], ["--parallel=1"]])
+def test_a_worker_finishes_its_shards_and_takes_no_more(kubernetes, cluster, flags):
+    pod, variables = kubernetes
+    pod["spec"]["terminationGracePeriodSeconds"] = 600
+    client, place = cluster["n0"].client, cluster.directory
+    old = add_worker(cluster, "auto", "first", **variables)
+    # A shard takes both cores.
+    leaf = f"touch {place}/began; until [ -e {place}/go ]; do sleep 0.1; done; echo $EDITION $COTERIE_ATTEMPT"
+    job = client.run("scatter", "--detach", "--index=2", "--cpus=2", *flags, "--leaf", leaf).strip()
+    until("the shard runs", (place / "began").exists)
+    cluster.send(old, signal.SIGTERM)
+    until("the worker is cordoned", lambda: client.json("status")["cordoned"] == [old])
+    (place / "go").touch()
+    assert cluster[old].process.wait(TIMEOUT) == 0
+    # The same node returns, as after a restart of its container, and must not be cordoned any more.
+    pod["status"]["containerStatuses"][0]["containerID"] = "2"
+    cluster[old].environment["EDITION"] = "second"
+    cluster.start([old])
+    assert client.run("gather", "attach", job) == "first 1\nsecond 1\n"
+
+
+def test_a_worker_stops_its_shards_before_its_grace_period_ends(kubernetes, cluster):
+    pod, variables = kubernetes
+    pod["spec"]["terminationGracePeriodSeconds"] = 11
+    client, notes = cluster["n0"].client, cluster.directory / "notes"
+    name = add_worker(cluster, "auto", **variables)
+    client.run("scatter", "--detach", "--index=1", "--leaf", f"trap 'echo saved >{notes}' TERM; touch {notes}; sleep 600 & wait")
+    until("the shard runs", notes.exists)
+    began = time.monotonic()
+    cluster.kill([name], signal.SIGTERM)
+    assert 2 < time.monotonic() - began < 11 and notes.read_text() == "saved\n"
 
 
 @pytest.mark.long

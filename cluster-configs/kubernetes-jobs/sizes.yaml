@@ -6,6 +6,8 @@ spec:
   replicas: 2
   template:
     spec:
+      # A worker node that is told to stop lets its running shards finish for nearly this long. An idle one ends at once.
+      terminationGracePeriodSeconds: 600
       containers:
         - name: worker
           # A worker node runs one shard for each whole core.

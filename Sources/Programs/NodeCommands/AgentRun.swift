@@ -78,6 +78,14 @@ enum AgentRun {
                 }
                 onSignal = { number in
                     guard !leavesAtEnd else { return leave(agent, options, loop: loop) }
+                    if number == SIGTERM, let period = options.containerGracePeriod {
+                        return loop.spawn {
+                            let directory: String = options.dataDirectory
+                            await WorkerFinish(agent: agent, dataDirectory: directory, gracePeriod: period, loop: loop)
+                                .run()
+                            agent.stop(keepingPods: false) {}
+                        }
+                    }
                     guard number == SIGTERM, options.podsOnExit == .keep, manager != nil else {
                         return agent.stop(keepingPods: number == SIGTERM) {}
                     }

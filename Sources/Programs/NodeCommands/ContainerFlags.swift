@@ -36,7 +36,12 @@ struct ContainerFlags: ParsableArguments {
         guard options.isWorker, options.sandbox == .none else {
             throw CoterieError(.badInput, "\(origin) needs --worker and --sandbox none")
         }
-        let image: String = text == "auto" ? try OwnImage.ask(options) : text
+        var image: String = text
+        if text == "auto" {
+            let own: OwnImage.Answer = try OwnImage.ask(options)
+            image = own.image
+            options.containerGracePeriod = own.gracePeriod
+        }
         guard let identity = ContainerWorkers.identity(ofImage: image) else {
             throw CoterieError(.badInput, "\(origin) \(image): not the name of an image", hint: "such as debian:12")
         }

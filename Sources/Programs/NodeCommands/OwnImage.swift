@@ -1,5 +1,6 @@
 // Asks Kubernetes in which image this worker node runs. A copy of the name in the manifest would be wrong after
-// `kubectl set image`, and only the pod's status has the digest behind a tag.
+// `kubectl set image`, and only the pod's status has the digest behind a tag. The same answer has the pod's grace
+// period.
 import CommandKit
 import EventLoop
 import Model
@@ -9,11 +10,18 @@ import Transport
 import Wire
 
 enum OwnImage {
+    struct Answer {
+        var image: String = ""
+        /// The id of this run of the container.
+        var run: String = ""
+        var gracePeriod: TimeSpan = .zero
+    }
+
     private static let container: String = "worker"
 
-    /// The image, and the id of this run of the container. Nil while the pod's status does not describe this run.
+    /// Nil while the pod's status does not describe this run.
     /// - Parameter earlier: the id of the container's last run, which the status still has just after a restart.
-    static func read(_ pod: JSONValue, after earlier: String?) throws(CoterieError) -> (image: String, run: String)? {
+    static func read(_ pod: JSONValue, after earlier: String?) throws(CoterieError) -> Answer? {
         guard
             let named = pod["spec"]?.list("containers").first(where: { $0.string("name") == container })?.string(
                 "image")
@@ -28,11 +36,14 @@ enum OwnImage {
         let pulled: ContentDigest? = status.string("imageID").split { "@/".contains($0) }.last.flatMap {
             ContentDigest(String($0))
         }
-        return ((ImageReference(named)?.digest ?? pulled)?.description ?? named, status.string("containerID"))
+        let seconds: Int64? = pod["spec"]?["terminationGracePeriodSeconds"]?.intValue
+        return Answer(
+            image: (ImageReference(named)?.digest ?? pulled)?.description ?? named, run: status.string("containerID"),
+            gracePeriod: seconds.map { .seconds(min(max($0, 0), Int64(Int32.max))) } ?? PodSpec.defaultGracePeriod)
     }
 
     /// Waits for the answer. The node must have the name of its pod.
-    static func ask(_ options: AgentOptions) throws -> String {
+    static func ask(_ options: AgentOptions) throws -> Answer {
         let access: KubernetesAccess = try .inPod(remedy: "give --worker-image the image's name")
         let file: String = options.dataDirectory + "/container"
         let earlier: String? = (try? readFile(file, limit: 4_096)).map { String(decoding: $0, as: UTF8.self) }
@@ -40,13 +51,13 @@ enum OwnImage {
         try Invocation.runLoop { loop in found.own = try await poll(access, options, after: earlier, on: loop) }
         try makeDirectory(options.dataDirectory, mode: 0o700)
         try writeFileDurably(file, Array(found.own.run.utf8), mode: 0o600)
-        return found.own.image
+        return found.own
     }
 
     private static func poll(
         _ access: KubernetesAccess, _ options: AgentOptions, after earlier: String?, on loop: EventLoop
     )
-        async throws(CoterieError) -> (image: String, run: String)
+        async throws(CoterieError) -> Answer
     {
         let api = KubernetesAPI(loop: loop, access: access)
         defer { api.close() }
@@ -81,6 +92,6 @@ enum OwnImage {
 
     /// Sendable, because the same thread writes it in the event loop and reads it afterwards.
     private final class Found: @unchecked Sendable {
-        var own: (image: String, run: String) = ("", "")
+        var own: Answer = Answer()
     }
 }

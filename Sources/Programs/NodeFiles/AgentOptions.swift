@@ -76,6 +76,8 @@ public struct AgentOptions: Sendable {
     public var isWorker: Bool = false
     /// See ``PodRuntimeOptions/workerImage``.
     public var imageVariables: [String: String] = [:]
+    /// The grace period of the Kubernetes pod in which this container worker runs; nil if that is unknown.
+    public var containerGracePeriod: TimeSpan?
     public var runsPods: Bool { tags[ContainerWorkers.memberTag] == nil }
     public var keyFile: String?
     public var version: String = "0"

@@ -28,6 +28,8 @@ public struct SlotShares: Sendable {
     public var slots = 1
     /// How many leaves each job may keep on this node, by the job's key.
     public var limits: [UInt64: LeafLimit] = [:]
+    /// Whether the node is about to stop, so that no job may keep a leaf, whatever ``limits`` says.
+    public var isClosed: Bool = false
     private var leaves: [UInt64: Leaf] = [:]
     private var waiting: [UInt64] = []
     private var holding: [UInt64] = []
@@ -110,6 +112,8 @@ public struct SlotShares: Sendable {
     /// chosen, and those that do not wait for one go first.
     public mutating func dismiss(now: MonotonicTime) -> [UInt64] {
         var dismissed: [UInt64] = []
+        var limits: [UInt64: LeafLimit] = limits
+        if isClosed { for leaf in leaves.values { limits[leaf.job] = LeafLimit(count: 0, endsTurn: false) } }
         for (job, limit) in limits.sorted(by: { $0.key < $1.key }) {
             let own: [UInt64] = leaves.filter { $0.value.job == job }.keys.sorted(by: >)
             guard own.count > limit.count else { continue }

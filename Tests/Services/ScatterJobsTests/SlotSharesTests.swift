@@ -4,6 +4,20 @@ import Testing
 @testable import ScatterJobs
 
 @Suite struct SlotSharesTests {
+    @Test func aClosedNodeDismissesEachLeafWhenItsShardEnds() {
+        var shares = SlotShares()
+        for leaf: UInt64 in [1, 2] {
+            shares.join(leaf, owner: "a", job: leaf, slots: 1, now: .zero)
+            shares.isReady(leaf, now: .zero)
+            shares.want(leaf)
+        }
+        #expect(shares.grant(now: .zero) == 1)
+        shares.isClosed = true
+        #expect(shares.dismiss(now: .zero) == [2])
+        shares.want(1)
+        #expect(shares.dismiss(now: .zero) == [1] && shares.grant(now: .zero) == nil)
+    }
+
     private func time(_ seconds: Int64) -> MonotonicTime { .zero + .seconds(seconds) }
 
     @Test func aSecondJobGetsTheNextFreeSlot() {

@@ -116,6 +116,9 @@ extension Agent {
         return content
     }
 
+    /// From now on, each leaf on this node ends after its current shard.
+    public func dismissLeaves() { scatter.slots.close(on: loop) }
+
     /// Tells the content store and the slots what has changed. Called twice a second, and when members change.
     func followScatterJobs() {
         followFileCache()

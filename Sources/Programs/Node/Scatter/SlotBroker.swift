@@ -20,6 +20,12 @@ final class SlotBroker {
         grant(now: loop.now)
     }
 
+    /// See ``SlotShares/isClosed``.
+    func close(on loop: EventLoop) {
+        shares.isClosed = true
+        grant(now: loop.now)
+    }
+
     func serve(_ stream: SecureStream, job: ScatterJob, on loop: EventLoop) {
         next += 1
         let leaf: UInt64 = next
