@@ -3,6 +3,7 @@
 import json
 import subprocess
 import sys
+from urllib.request import Request, urlopen
 
 from bench.growth import call
 from cluster import REPOSITORY, TIMEOUT, until
@@ -15,9 +16,9 @@ def history(client, name):
     return client.json("gather", "shards", name).get("history", {}).get("attempts", [])
 
 
-def python_history(cluster, key):
+def python_history(cluster):
     program = "import coterie, json; print(json.dumps([[a.error, a.stdout, a.stderr] for a in coterie.connect().job('sweep').history()]))"
-    environment = {"PYTHONPATH": str(REPOSITORY / "clients/python/src"), "COTERIE_KEY_FILE": str(key),
+    environment = {"PYTHONPATH": str(REPOSITORY / "clients/python/src"), "COTERIE_KEY_FILE": str(cluster.key),
                    "COTERIE_URL": f"http://127.0.0.1:{cluster.nodes[0].http_port}"}
     return json.loads(subprocess.check_output([sys.executable, "-c", program], env=environment, timeout=TIMEOUT))
 
@@ -46,10 +47,13 @@ def test_a_crash_a_time_limit_and_a_cancellation_leave_their_causes(new_cluster)
         shards = client.attempt("gather", "shards", "sweep")
         assert "timedOut" in shards.stderr and "timedOut" not in shards.stdout
         assert call(cluster, "/sweep/history")["attempts"] == attempts
-        assert python_history(cluster, cluster.key) == [[item["error"], item["stdout"], item["stderr"]] for item in attempts]
+        assert python_history(cluster) == [[item["error"], item["stdout"], item["stderr"]] for item in attempts]
 
         client.run("credential", "create", "--allow", "read", "--file", "reader.key")
-        assert python_history(cluster, cluster.directory / "reader.key") == [[item["error"], "", ""] for item in attempts]
+        token = (cluster.directory / "reader.key").read_text().strip()
+        request = Request(f"http://127.0.0.1:{cluster.nodes[0].http_port}/v1/gathers/sweep/history", headers={"Authorization": f"Bearer {token}"})
+        with urlopen(request, timeout=TIMEOUT) as answer:
+            assert json.load(answer)["attempts"] == [item | {"stdout": "", "stderr": ""} for item in attempts]
         assert "err 1" not in json.dumps(client.json("gather", "show", "sweep"))
 
 

@@ -78,7 +78,7 @@ extension RootMachine {
         else { return }
         for earlier in notes.openIDs(of: key.shard) where earlier.number < key.number && !isHedge && !isHeld(earlier) {
             close(
-                earlier, as: .lost, "its node or leaf was lost, and so was the job's root", startsOver: true, now: now)
+                earlier, as: .lost, "it was stopped or lost while the job had another root", startsOver: true, now: now)
         }
         if notes.open[key] == nil { open(attempt, as: key, now: now) }
     }
@@ -103,7 +103,7 @@ extension RootMachine {
             case (.jobOver?, _): (.cancelled, plan.deadlinePassed ? "the job's deadline passed" : "cancelled")
             case (nil, .cancelled?): (.lost, "its leaf was stopped")
             case (nil, let outcome?): (.failed, outcome.text)
-            case (nil, nil): (.lost, "its node or leaf was lost")
+            case (nil, nil): (.lost, "its leaf was stopped or lost")
             }
         let isOver: Bool = plan.shards[key.shard].state.isFinal
         let hasCopy: Bool = attempts.values.contains { $0.shard == key.shard && $0.stage == .running }

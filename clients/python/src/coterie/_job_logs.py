@@ -31,7 +31,7 @@ class PastAttempt:
     #: In RFC 3339.
     started_at: str
     seconds: float
-    #: The end of each stream. Empty without the permission to read the job's results.
+    #: The end of each stream.
     stdout: str = field(repr=False)
     stderr: str = field(repr=False)
 
