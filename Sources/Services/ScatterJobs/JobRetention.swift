@@ -12,7 +12,9 @@ public enum DataTier: CaseIterable, Comparable, Sendable {
     case intermediate
     /// Other results that were read.
     case result
-    /// Either kind, of a job with an explicit `keep`.
+    /// Results that their owner may not have seen: see ``JobRetention/isSkimmed``.
+    case skimmedResult
+    /// Any of these, of a job with an explicit `keep`.
     case keptResult
 }
 
@@ -52,6 +54,7 @@ extension ScatterJob {
     /// A job of an earlier release shows an explicit `keep` only by its value.
     var resultTier: DataTier {
         if retention.hasExplicitKeep || spec.keep != ScatterJob.defaultKeep { return .keptResult }
+        if retention.isSkimmed, !retention.hasFinalStage { return .skimmedResult }
         return spec.intermediate ? .intermediate : .result
     }
 

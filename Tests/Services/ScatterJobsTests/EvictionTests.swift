@@ -102,6 +102,18 @@ extension Jobs {
         #expect(jobs.machine.jobs.map(\.storedBytes) == [0, 100, 0, 0])
     }
 
+    @Test func aResultThatItsOwnerHasNotReadOutlastsNewerOnes() {
+        var jobs = finished("unread")
+        jobs.send("unread", .skim(position: 1, run: 0))
+        jobs.submit("read") { _ in }
+        jobs.finish("read")
+        jobs.read("read")
+        jobs.evict(upTo: .keptResult)
+        jobs.evict(upTo: .result)
+        #expect(jobs.removed == ["read"])
+        #expect(jobs.evictAll() == ["unread", "read"])
+    }
+
     @Test func usedUpIntermediateResultsGoBeforeOlderOnes() {
         var jobs = finished("scores")
         jobs.submit("stage") { $0.intermediate = true }
