@@ -69,3 +69,11 @@ def test_attempt_numbers_and_causes_survive_the_loss_of_every_host(new_cluster):
         assert [(item["attempt"], item["state"]) for item in history(client, "sweep")] == [(1, "failed"), (2, "lost")]
         assert history(client, "sweep")[0]["stderr"] == "err 1\n"
         until("the command knows its attempt", lambda: "] out 3\n" in client.run("gather", "logs", "sweep"))
+
+
+def test_the_log_has_a_crashed_attempt_whose_hedge_continues(new_cluster):
+    leaf = 'if [ $COTERIE_ATTEMPT = 1 ]; then sleep 5; echo boom >&2; exit 3; fi; sleep 6'
+    with new_cluster(1) as cluster:
+        client = cluster.client()
+        client.run("scatter", "--name", "hedged", "--index", "1", "--parallel", "2", "--hedge", "2s", "--leaf", leaf)
+        assert client.run("gather", "logs", "hedged").count("] boom\n") == 1

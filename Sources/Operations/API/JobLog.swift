@@ -134,13 +134,12 @@ package final class JobLog {
         let mark: [Int] = [job.history.restarts, job.settledCount - job.done.count, job.state.isTerminal ? 1 : 0]
         guard exchange(&historyMark, with: mark) != mark else { return }
         for attempt in try await handle.history().ended where shard ?? attempt.shard == attempt.shard {
-            // The attempt with which a shard has failed for good is stored with the results, and with more of its log.
-            let isStored: Bool =
-                attempt.run == job.run && !attempt.startsOver && [.failed, .timedOut].contains(attempt.state)
+            let isStored: Bool = attempt.run == job.run && attempt.endsShard
             guard !isStored, shownAttempts.insert(attempt.id).inserted else { continue }
             let known: ShardActivity? = seen[attempt.shard]?.last {
                 attempt.run == job.run && $0.attempt == attempt.number && $0.node == attempt.node
             }
+            seen[attempt.shard]?.removeAll { $0 == known }
             let run: String = attempt.run == job.run ? "" : " of run \(attempt.run + 1)"
             let end = "attempt \(attempt.number)\(run) ended after \(attempt.durationText): \(attempt.error)\n"
             let streams: [(LogChunk.Stream, String, StreamEnd?)] = [

@@ -106,6 +106,7 @@ extension RootMachine {
             case (nil, nil): (.lost, "its leaf was stopped or lost")
             }
         let isOver: Bool = plan.shards[key.shard].state.isFinal
+        notes.open[key]?.attempt.endsShard = isOver && outcome != nil && (state == .failed || state == .timedOut)
         let hasCopy: Bool = attempts.values.contains { $0.shard == key.shard && $0.stage == .running }
         close(key, as: state, error, startsOver: state != .cancelled && !isOver && !hasCopy, now: now)
     }

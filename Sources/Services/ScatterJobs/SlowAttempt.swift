@@ -40,6 +40,8 @@ public struct SlowAttempt: TaggedRecord, Sendable {
     public var standardError: String = ""
     /// Whether its end has made the shard start over.
     public var startsOver: Bool = false
+    /// Whether its shard has failed for good with it, so that the results hold more of its log.
+    public var endsShard: Bool = false
     /// The position among the job's restarts, from 1; 0 unless ``startsOver``.
     public internal(set) var restart: Int = 0
     /// When ``milliseconds`` was stored, on the log's clock.
@@ -67,6 +69,7 @@ public struct SlowAttempt: TaggedRecord, Sendable {
         field(11, &startsOver)
         field(12, &restart)
         field(13, &notedAt)
+        field(14, &endsShard)
     }
 
     public var id: ID { ID(run: run, shard: shard, number: number) }
