@@ -48,8 +48,14 @@ private final class Sweep {
     }
 
     func start() throws -> ShardOrder {
+        let known = bench.orders.count
         bench.say(.ask)
-        let order = try #require(bench.orders.last)
+        // After a slow failure, a retry first gives other nodes a moment.
+        if bench.orders.count == known {
+            pass(seconds: 3)
+            bench.change { $0.woke(now: $1) }
+        }
+        let order = try #require(bench.orders.dropFirst(known).first)
         bench.say(.started(order.attempt))
         return order
     }
