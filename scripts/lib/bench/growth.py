@@ -138,6 +138,8 @@ def full_table(programs: Path) -> Iterator[Row]:
 def share_directory(cluster: Cluster) -> Path:
     """Makes the account `colleague`, and a directory for its jobs with --here."""
     isolate_mounts()
+    # The accounts of an earlier part have gone with its directory.
+    subprocess.run(["umount", "--quiet", "/etc/passwd", "/etc/group"], stderr=subprocess.DEVNULL, check=False, timeout=TIMEOUT)
     add_accounts(cluster.directory, {"colleague": USER_ID})
     (shared := cluster.directory / "shared").mkdir()
     os.chown(shared, USER_ID, USER_ID)
