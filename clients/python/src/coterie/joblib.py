@@ -22,6 +22,7 @@ from joblib.parallel import BatchedCalls, ParallelBackendBase
 
 from ._arrays import is_shared_by_joblib
 from ._executor import Executor
+from ._joblib_growth import growing
 from ._pools._batching import TimedFuture, next_size
 from ._spare import Spare
 
@@ -48,6 +49,8 @@ class CoterieBackend(ParallelBackendBase):  # type: ignore[misc]
         self._has_failed = False
         self._futures: set[Future[Any]] = set()
         self._lock = threading.Lock()
+        #: Several threads may run loops on one backend, and `parallel` is only the latest of these.
+        self._thread = threading.local()
 
     def effective_n_jobs(self, n_jobs: int | None) -> int:
         if n_jobs == 0:
@@ -65,7 +68,7 @@ class CoterieBackend(ParallelBackendBase):  # type: ignore[misc]
     ) -> int:
         if self.effective_n_jobs(n_jobs) == 1:
             return 1
-        self.parallel = parallel
+        self.parallel = self._thread.parallel = parallel
         with self._lock:
             start: dict[str, Any] = {"initializer": initializer, "initargs": initargs} if initializer else {}
             if self._pool is None:
@@ -109,8 +112,10 @@ class CoterieBackend(ParallelBackendBase):  # type: ignore[misc]
     @contextlib.contextmanager
     def retrieval_context(self) -> Iterator[None]:
         executor = self._pool
+        parallel = getattr(self._thread, "parallel", None)
         try:
-            yield
+            with growing(parallel, lambda: executor._dispatcher.workers) if parallel and executor else contextlib.nullcontext():
+                yield
         finally:
             if executor:
                 executor._dispatcher.notices.show()
