@@ -1,5 +1,6 @@
 """Container workers as plain processes without root. scripts/check kubernetes runs them on Kubernetes."""
 
+import concurrent.futures
 import http.server
 import json
 import pwd
@@ -121,6 +122,18 @@ def test_a_rollout_mixes_no_images(cluster):
     until("the old worker is forgotten", lambda: workers(cluster) == client.json("status")["workers"] == ["n2"])
 
 
+def test_workers_that_are_idle_for_their_image_are_named(cluster):
+    client, old = cluster["n0"].client, add_worker(cluster, OLD)
+    add_worker(cluster, NEW)
+    with client.running("job", "scatter", "--index=3", "--leaf=sleep 600"):
+        notice = f"does not use all workers: worker node {old} has another image"
+        until("the client names the idle worker", lambda: notice in (cluster.directory / "job.log").read_text())
+    [notice] = client.json("status")["problems"]["notices"]["items"]
+    assert notice["kind"] == "mixedImages" and old in notice["lastError"] and "rollout restart" in notice["remedy"]
+    cluster.kill([old], signal.SIGTERM)
+    until("the notice ends", lambda: not client.json("status")["problems"]["notices"]["items"])
+
+
 @pytest.mark.parametrize("flags", [[], ["--parallel=1"]])
 def test_a_worker_finishes_its_shards_and_takes_no_more(kubernetes, cluster, flags):
     pod, variables = kubernetes
@@ -200,3 +213,19 @@ def test_an_executor_fails_if_the_image_has_no_python(cluster):
     add_worker(cluster, OLD, PATH=str(tools))
     done = run_python(cluster, "import coterie\nwith coterie.Executor(python='python3') as pool: pool.submit(int).result()")
     assert done.returncode == 1 and "no node can run the calls" in done.stderr
+
+
+@pytest.mark.long
+def test_a_joblib_loop_grows_with_its_pool(cluster):
+    add_worker(cluster, OLD)
+    place = cluster.directory
+    # No call ends before six have begun, which is more than the loop dispatches for one worker.
+    script = f"""import coterie.joblib, joblib, os, subprocess
+def call(n): subprocess.run("touch {place}/began%d; until [ $(ls {place}/began* | wc -l) -ge 6 ]; do sleep 0.1; done" % n, shell=True)
+with joblib.parallel_config(backend="coterie"): print(len(joblib.Parallel()(joblib.delayed(call)(n) for n in range(20))))"""
+    with concurrent.futures.ThreadPoolExecutor() as threads:
+        loop = threads.submit(run_python, cluster, script)
+        until("the loop runs", lambda: len(list(place.glob("began*"))) == 2)
+        for _ in range(2):
+            add_worker(cluster, OLD)
+        assert loop.result().stdout == "20\n", loop.result().stderr

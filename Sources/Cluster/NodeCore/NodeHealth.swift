@@ -45,6 +45,7 @@ struct NodeHealth: Sendable {
     /// workers.
     var lacksRolesSince: MonotonicTime?
     var faultTimes = NodeFaultTimes()
+    var workerRestarts: WorkerRestarts = WorkerRestarts()
     /// Set while a majority of the voters is short of disk space. Their journals then write into segments that were
     /// allocated in advance. Refusing puts keeps that reserve for the commands that free space.
     var putRefusal: CoterieError?

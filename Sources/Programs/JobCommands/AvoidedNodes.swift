@@ -20,18 +20,25 @@ struct AvoidedNodes {
         let earlier: [[String]: MonotonicTime] = exchange(&listedSince, with: [:])
         var notices: [String] = []
         for document in documents where !GatherText.isOver(document) {
-            for unfit in document.list("unfitNodes") where unfit["proven"] != true && unfit["merge"] != true {
-                let key: [String] = [document.string("id"), unfit.string("node")]
+            for (node, text) in AvoidedNodes.reasons(in: document) {
+                let key: [String] = [document.string("id"), node]
                 guard !said.contains(key) else { continue }
                 let since: MonotonicTime = earlier[key] ?? now
                 if now - since >= AvoidedNodes.quietTime {
                     said.insert(key)
-                    notices.append("gather \(key[0]) avoids node \(key[1]) for now: \(unfit.string("reason"))")
+                    notices.append("gather \(key[0]) \(text)")
                 } else {
                     listedSince[key] = since
                 }
             }
         }
         return notices
+    }
+
+    /// The workers with another image count as one node without a name, because a rollout keeps changing them.
+    private static func reasons(in job: JSONValue) -> [(node: String, text: String)] {
+        let unfit: [JSONValue] = job.list("unfitNodes").filter { $0["proven"] != true && $0["merge"] != true }
+        return unfit.map { ($0.string("node"), "avoids node \($0.string("node")) for now: \($0.string("reason"))") }
+            + (job["idleWorkers"].map { [("", "does not use all workers: \($0.string("message"))")] } ?? [])
     }
 }

@@ -3,23 +3,27 @@
 import Model
 import Scheduling
 
-enum ImageChoice {
+public enum ImageChoice {
     static func action(for job: ScatterJob, among nodes: [ScatterNode]) -> ScatterJobCommand.Action? {
         guard job.image.isNeeded else { return nil }
         let suitable: [ScatterNode] = nodes.filter { job.suits($0.view) }
         // A worker that is only silent may return, until the cluster forgets it.
         let isKept: Bool = suitable.contains { $0.image == job.image.identity && !$0.hasEnded }
         guard job.awaitsImage || !isKept else { return nil }
-        let offered: [(since: MonotonicTime, image: String)] = suitable.filter(\.isUsable).compactMap { node in
-            node.image.map { (node.imageSince, $0) }
+        if suitable.contains(where: { $0.isUsable && $0.image == job.image.identity }) {
+            return .pin(job.image.identity)
         }
-        if offered.contains(where: { $0.image == job.image.identity }) { return .pin(job.image.identity) }
-        guard let newest = offered.max(by: <)?.image else { return nil }
+        guard let newest = newestImage(among: suitable) else { return nil }
         if job.mayChangeImage { return .pin(newest) }
         let reason: String =
             "the workers' image has changed from \(job.image.identity) to \(newest), and a job runs in one image "
             + "(submit it again; a retry would keep the results from the old image)"
         return .finish(epoch: job.epoch, JobEnd(.failed, because: reason))
+    }
+
+    /// The image that a job gets if it starts now.
+    public static func newestImage(among nodes: [ScatterNode]) -> String? {
+        nodes.filter(\.isUsable).compactMap { node in node.image.map { (node.imageSince, $0) } }.max(by: <)?.1
     }
 
     /// Why a job has no image yet.

@@ -68,6 +68,7 @@ extension ScatterJob {
         ])
         members.text("submittedAt", submittedAt)
         members.text("workerImage", unlessEmpty: image.identity)
+        members.value("idleWorkers", census?.idleWorkers(for: self)?.document)
         members.text("account", unlessEmpty: sharedDirectory?.account ?? "")
         members.text("templateChecksum", leafPod?.templateChecksum)
         members.value("restarts", history.summary)

@@ -49,6 +49,7 @@ extension NodeCore {
             }
         }
         health.faultTimes = next
+        if options.hasContainerWorkers { followRestarts() }
     }
 
     private func faults(of member: Member) -> [NodeFault.Cause] {

@@ -7,11 +7,12 @@ struct Problem: Sendable {
     /// The kinds are declared in the order in which problems are listed: a cause comes before its possible effects.
     enum Kind: String, CaseIterable, Sendable {
         case nodeDown, nodeUnreachable, nodeUnhealthy, wrongClock, noNftables, lostClaim, lostData, fewCopies
+        case restartingWorker
         case outOfMemory, crashLoop, failingRequests, failingProbe, cannotStart, podFailed, jobFailed, cannotShip
         case unsentLogs, cannotConvert, noMaster, cannotCampaign, notDelivering, losingInput, emptyService
         case outdatedImage
         case tooManyJobs, scatterFailed, scatterWaiting, cannotWork, noWorkers, failingJobs, buriedJobs
-        case smallPackets, lossyLink, slowDisk, catchingUp, nodeRecovering
+        case smallPackets, lossyLink, slowDisk, catchingUp, nodeRecovering, mixedImages
         case throttled, partialAnswers, slowShard, slowJob, queueBehind, growingBacklog, skippedRuns, manyJobs
 
         /// Whether the kind is only a notice: the work is merely slow, which its owner may have intended.
@@ -19,7 +20,7 @@ struct Problem: Sendable {
             [
                 .smallPackets, .lossyLink, .slowDisk, .catchingUp, .nodeRecovering, .throttled, .partialAnswers,
                 .slowShard, .slowJob, .queueBehind,
-                .growingBacklog, .skippedRuns, .manyJobs,
+                .growingBacklog, .skippedRuns, .manyJobs, .mixedImages,
             ].contains(self)
         }
     }

@@ -35,13 +35,14 @@ struct ProblemList {
     /// The flows of all nodes that are in trouble.
     var flows: [FlowReport] = []
     var shippers: LogShippers = LogShippers()
+    var workerProblems: [Problem] = []
 
     /// `{"total","items":[…],"notices":{"total","items":[…]}}`. Notices are counted separately, because monitoring
     /// programs raise alerts on the outer `total`.
     func document(mayRead: (Query) -> Bool) -> JSONValue {
         let fromState: [Problem] = [
             nodeProblems, claimProblems, copyProblems, workloadProblems, serviceProblems, scatterProblems,
-            queueProblems, strandedLogs, skippedRuns,
+            queueProblems, strandedLogs, skippedRuns, workerProblems,
         ].flatMap { $0 }
         let all: [Problem] = (fromState + flowProblems(beside: fromState)).filter { mayRead($0.source) }
         let notices: JSONMembers = ProblemList.list(all.filter(\.kind.isNotice), mayRead: mayRead)
@@ -72,7 +73,7 @@ extension NodeCore {
         let time = ProblemList.Time(wall: wallClock, log: presentLogTime, queue: queueTime)
         let list = ProblemList(
             state: state, nodes: nodeFaults(time), time: time, census: leafCensus, stores: stores, flows: flows,
-            shippers: shippers)
+            shippers: shippers, workerProblems: workerProblems(time))
         return .success(list.document { AccessTable.verdict(on: .query($0), by: authority, state) == .allowed })
     }
 }

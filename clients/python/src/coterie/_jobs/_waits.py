@@ -18,6 +18,7 @@ class WaitLog:
         self._logged: list[str] = []
         self._restarts = 0
         self._avoided: set[str] = set()
+        self._has_named_idle = False
 
     def check(self, read_status: Callable[[], Mapping[str, Any]]) -> None:
         if time.monotonic() - self._checked < self.SECONDS * 0.9:
@@ -34,3 +35,11 @@ class WaitLog:
             if not unfit["proven"] and not unfit.get("merge") and unfit["node"] not in self._avoided:
                 self._avoided.add(unfit["node"])
                 log.warning("coterie: job %s avoids node %s for now: %s", status["id"], unfit["node"], unfit["reason"])
+        self._has_named_idle = self._has_named_idle or log_idle_workers(status)
+
+
+def log_idle_workers(status: Mapping[str, Any]) -> bool:
+    """Returns whether the job has workers that stand idle for their image."""
+    if idle := status.get("idleWorkers"):
+        log.warning("coterie: job %s does not use all workers: %s", status["id"], idle["message"])
+    return bool(idle)

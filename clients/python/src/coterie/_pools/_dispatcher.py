@@ -20,6 +20,7 @@ from .._files._archive import Tree
 from .._files._written import Output
 from .._jobs._job import Job
 from .._jobs._nodes import LeftOut, leaf_nodes
+from .._jobs._waits import log_idle_workers
 from .._protocol import FRAME, STREAM_BYTES, Batch, Kind, Needs, Outcome, Reply, decode_outcomes, encode
 from .._replies import _outcomes
 from .._replies._notices import Notices
@@ -84,6 +85,7 @@ class Dispatcher:
         self._warned: set[str] = set()
         #: The images of container workers in which the jobs have run.
         self._images: set[str] = set()
+        self._has_named_idle = False
         self.loop = 0
         #: A forked child must leave the jobs alone, because they are its parent's.
         self.process = os.getpid()
@@ -232,6 +234,7 @@ class Dispatcher:
         if lane in self._outdated:
             return
         self._note_image(status.get("workerImage"))
+        self._has_named_idle = self._has_named_idle or log_idle_workers(status)
         self._left_out.learn(job._transport, job._path, status)
         if not self._ship_interpreter(status) and not lane.is_single:
             self.workers = max(1, status["parallel"] - sum(node in self._left_out.reasons for node in leaf_nodes(status)))
