@@ -4,8 +4,9 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: coterie-jobs
 images:
-  # The image in which jobs run. It need not contain Coterie.
-  - {name: your-image, newName: your-image, newTag: latest}
+  # The image in which jobs run. It need not contain Coterie. Add `newTag`, with a new tag for each build, or `digest`.
+  # With a tag that is pushed again, such as the default `latest`, replaced pods get another image than the rest.
+  - {name: your-image, newName: your-image}
   # The image from scripts/package.
   - {name: coterie, newName: coterie}
 resources:

@@ -13,6 +13,11 @@ spec:
           # A worker node runs one shard for each whole core.
           resources:
             limits: {cpu: "1", memory: 2Gi}
+            # The disk space for the shards' files. When a node's disk runs low, Kubernetes first evicts pods that exceed this.
+            requests: {ephemeral-storage: 1Gi}
+      volumes:
+        # /dev/shm counts as the container's memory, and outlasts its restarts, so keep it well below that limit.
+        - {name: shm, emptyDir: {sizeLimit: 1Gi}}
 ---
 apiVersion: apps/v1
 kind: StatefulSet

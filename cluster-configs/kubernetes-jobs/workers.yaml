@@ -97,9 +97,11 @@ spec:
             - {name: data, mountPath: /var/lib/coterie}
             - {name: tmp, mountPath: /tmp}
             - {name: tmp, mountPath: /var/tmp}
+            - {name: shm, mountPath: /dev/shm}
       volumes:
         - {name: programs, emptyDir: {}}
         - {name: data, emptyDir: {}}
         - {name: tmp, emptyDir: {}}
+        - {name: shm, emptyDir: {medium: Memory}}
         - name: key
           secret: {secretName: coterie-key, defaultMode: 0440}

@@ -30,6 +30,18 @@ EVERYDAY = {
     "plain --memory": ("coterie scatter --cpus 2 --memory 200Mi --index 1 --leaf 'echo ran'", "echo ran"),
     "the image's variables": ("coterie scatter --index 1 --leaf 'echo $EDITION ${PATH#*:}'", "echo 1 /opt/science/bin:/usr/bin:/bin"),
 }
+GROW = """import os, time
+from multiprocessing import shared_memory
+shard, held = int(os.environ["COTERIE_SHARD"]), []
+if shard == 0:
+    block = shared_memory.SharedMemory(create=True, size=200 << 20)
+    block.buf[:] = b"x" * len(block.buf)
+    block.unlink()
+for _ in range([0, 400, 194, 0][shard]):
+    held.append(b"x" * (10 << 20))
+    time.sleep(0.01)
+time.sleep(5)
+"""
 UPLOAD = """python -c 'import coterie
 print(coterie.connect().submit("sha256sum large.bin", index=1, files=["large.bin"]).result(), end="")'"""
 #: Shards are slow until this file appears in the shared volume, so that the jobs outlast the faults.
@@ -63,7 +75,7 @@ class Jobs:
         try:
             self.install()
             with self.connected():
-                for trial in (self.everyday, self.limits, self.upload, self.clients, self.faults, self.reruns):
+                for trial in (self.everyday, self.limits, self.memory, self.shrinking, self.upload, self.clients, self.faults, self.reruns):
                     trial()
         except Failure as error:
             self.say("jobs", False, error=str(error), logs={log.name: log.read_text()[-1500:] for log in self.laptop.home.glob("*.log")})
@@ -96,6 +108,29 @@ class Jobs:
             until("a shard of 3 GiB waits", lambda: "waits" in self.laptop.read("large.log"))
         leaves = set(self.laptop.run("coterie scatter --index 8 --leaf 'sleep 2; echo $COTERIE_NODE $PPID'").splitlines())
         self.say("a worker has its pod's limits", len(leaves) == 2 and all("workers" in leaf for leaf in leaves), leaves=sorted(leaves))
+
+    def memory(self) -> None:
+        """Each worker has 2 GiB. Shard 1 outgrows that, shard 2 stays at 95 %, and shard 0 needs more than the usual /dev/shm."""
+        laptop = self.laptop
+        (laptop.home / "grow.py").write_text(GROW)
+        laptop.run("coterie scatter --name grow --file grow.py --index 4 --leaf 'python3 grow.py'", code=7)
+        shards = [(shard["state"], shard["error"][:13]) for shard in laptop.ask("gather shards grow")["shards"]]
+        restarts = laptop.kubectl("get", "pods", "-l", WORKERS, "-o", "jsonpath={.items[*].status.containerStatuses[*].restartCount}")
+        expected = [("done", ""), ("failed", "out of memory"), ("done", ""), ("done", "")]
+        has_guarded = "container reached its limit of 2048 MiB" in laptop.run("coterie gather logs grow")
+        self.say("a shard outgrows its pod", shards == expected and has_guarded and restarts == "0 0", shards=shards, restarts=restarts)
+
+    def shrinking(self) -> None:
+        """Kubernetes deletes five of six busy workers, with the root among them or not."""
+        laptop = self.laptop
+        laptop.scale(6)
+        laptop.run("coterie scatter --detach --name long --index 6 --leaf 'echo $COTERIE_SHARD >>/shared/starts; sleep 120; echo $COTERIE_ATTEMPT'")
+        starts = Path(self.cluster.shared, "starts")
+        until("six shards run", lambda: starts.exists() and len(starts.read_text().split()) == 6, 100)
+        laptop.kubectl("scale", "deployment/coterie-workers", "--replicas=1")
+        attempts = laptop.run("coterie gather result long").split()
+        self.say("from 6 workers to 1 during long shards", attempts == ["1"] * 6 and len(starts.read_text().split()) == 6, attempts=attempts)
+        laptop.scale(2)
 
     def upload(self) -> None:
         """Python's upload fills a slow tunnel for longer than `connect` waits for an answer. That can leave kubectl half blocked."""
