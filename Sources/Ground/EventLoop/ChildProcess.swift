@@ -81,6 +81,8 @@ public final class ChildProcess: LoopHandleOwner {
     public private(set) var hasEnded = false
     /// Once it has ended: the largest resident set of the process or of any descendant that it waited for, in bytes.
     public private(set) var peakMemory: UInt64 = 0
+    /// Once it has ended: the CPU time of the process and of all descendants that it waited for.
+    public private(set) var cpuMilliseconds: Int = 0
     /// The ends of the pipes that belong to this process, if the options requested pipes. The streams do not read yet.
     public private(set) var input: ByteStream?
     public private(set) var output: ByteStream?
@@ -197,6 +199,9 @@ public final class ChildProcess: LoopHandleOwner {
         // look like success.
         if got < 0 { status = SIGKILL }
         peakMemory = UInt64(clamping: usage.ru_maxrss) << 10
+        cpuMilliseconds =
+            (usage.ru_utime.tv_sec + usage.ru_stime.tv_sec) * 1_000 + (usage.ru_utime.tv_usec + usage.ru_stime.tv_usec)
+            / 1_000
         hasEnded = true
         let report = onExit
         close()

@@ -137,4 +137,8 @@ public enum FeatureLevel {
     public static let skimmedResults: Int = 7
     /// A job's record keeps its slow attempts.
     public static let attemptHistory: Int = 7
+    /// A job's history counts the losses of its shards, and nodes let a shard run with fewer neighbours.
+    public static let separation: Int = 7
+    /// Stored results say when their attempts started, which CPU time they took, and where reused ones came from.
+    public static let resultDetails: Int = 7
 }

@@ -218,6 +218,9 @@ final class ResultCache {
                     first = digest == blob.digest ? blob : referred[place.peer]?[digest]
                     guard first?.isReleased == false else { continue }
                 }
+                if reference.head.source == nil, copies.view.level >= FeatureLevel.resultDetails {
+                    reference.head.source = ResultSource(job: peers[place.peer].id, shard: place.shard)
+                }
                 reference.head.shard = shard.number
                 if !keepsLabels { reference.head.label = shard.label }
                 reference.head.attempts = 0

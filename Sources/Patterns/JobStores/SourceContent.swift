@@ -77,7 +77,8 @@ extension ContentCopies {
             case .inline(let bytes):
                 outlines.append(ResultOutline(reference.head, body: bytes[...], at: nil, hash: ContentCopies.hash))
             case .stored(let slice):
-                guard var outline = originals[slice.digest]?[slice.offset], outline.head.facts == reference.head.facts
+                guard var outline = originals[slice.digest]?[slice.offset],
+                    outline.head.facts == reference.head.withoutDetails.facts
                 else { throw ContentCopies.unreadable }
                 outline.head = reference.head
                 outlines.append(outline)

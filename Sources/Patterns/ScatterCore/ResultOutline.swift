@@ -74,7 +74,7 @@ public struct ResultOutline: Equatable, Sendable {
         var writer = ByteWriter()
         writer.u8(0)
         for outline in outlines {
-            outline.head.encode(into: &writer)
+            outline.head.withoutDetails.encode(into: &writer)
             writer.natural(outline.offset)
             outline.start.write(to: &writer)
             writer.optional(outline.knownOutput) { $1.write(to: &$0) }

@@ -7,12 +7,47 @@
 // The result of a failed shard has neither output nor files. What its last attempt wrote follows as a separate record.
 // That record has a shard number that no real shard has, so that no reader of any release takes it for a result.
 //
+// From feature level 7 on, a head may follow a record with the attempt's timing and the source of a reused result. That
+// record has the form of a head, with the same shard, the state `running` and no body. Readers of earlier releases keep
+// only the last head of each shard, and so pass over it.
+//
 // Blobs are stored by digest, so two equal blobs would share one file, and deleting one would delete both. The prefix
 // prevents this by making every blob unique. Writers start their serial numbers at a random value, because a job that
 // reuses results also holds blobs that earlier jobs wrote.
 import Model
 import ScatterJobs
 import Wire
+
+public struct AttemptTiming: Hashable, Sendable {
+    /// Milliseconds since 1970.
+    public var startedAt: Int
+    /// Nil if it is unknown, as for a shard of a stream leaf.
+    public var cpuMilliseconds: Int?
+
+    public init(startedAt: Int, cpuMilliseconds: Int? = nil) {
+        // The year 2100, so that the time fits its format.
+        self.startedAt = min(max(startedAt, 1), 4_102_444_800_000)
+        self.cpuMilliseconds = cpuMilliseconds.map { min(max($0, 0), 1 << 43) }
+    }
+
+    /// The CPU time as it is stored, where 0 means unknown.
+    var storedCPU: Int { cpuMilliseconds.map { $0 + 1 } ?? 0 }
+
+    init(startedAt: Int, storedCPU: Int) {
+        self.init(startedAt: startedAt, cpuMilliseconds: storedCPU > 0 ? storedCPU - 1 : nil)
+    }
+}
+
+/// The job and shard that have computed a reused result.
+public struct ResultSource: Hashable, Sendable {
+    public var job: String
+    public var shard: Int
+
+    public init(job: String, shard: Int) {
+        self.job = job
+        self.shard = shard
+    }
+}
 
 /// What a leaf reports about an attempt beside its outcome.
 public struct AttemptFacts: Hashable, Sendable {
@@ -29,6 +64,8 @@ public struct AttemptFacts: Hashable, Sendable {
     public var exitCode: Int32?
     /// The files that the command wrote into its working directory, which are discarded: a list for people to read.
     public var leftover = ""
+    /// Only for a job from ``FeatureLevel/resultDetails`` on. Heads and messages each encode it in their own way.
+    public var timing: AttemptTiming?
 
     /// The notice that is appended to a command's standard error if its background processes were killed.
     public static let killedProcessesNotice: String = LegacyWording.killedProcesses
@@ -68,6 +105,7 @@ public struct ShardResult: Hashable, Sendable {
     /// Why the shard or merge failed. For a merge that succeeded, a warning about its input.
     public var error: String
     public var facts: AttemptFacts
+    public var source: ResultSource?
 
     public init(
         shard: Int, state: ShardState, node: String, attempts: Int, label: String, error: String = "",
@@ -96,7 +134,31 @@ public struct ShardResult: Hashable, Sendable {
         return ([path] + values).filter { !$0.isEmpty }.joined(separator: " ")
     }
 
+    /// The head as roots and the clients of direct shards get it, which may be of an earlier release.
+    public var withoutDetails: ShardResult {
+        var plain: ShardResult = self
+        (plain.facts.timing, plain.source) = (nil, nil)
+        return plain
+    }
+
+    /// The members of a shard's JSON document that say when it ran, and where a reused result came from.
+    public var details: JSONMembers {
+        var members = JSONMembers()
+        members.text("startedAt", facts.timing.map { LogTime.text(nanoseconds: UInt64($0.startedAt) * 1_000_000) })
+        members.value("cpuMilliseconds", facts.timing?.cpuMilliseconds.map { JSONValue($0) })
+        members.value("reusedFrom", source.map { ["gather": .string($0.job), "shard": JSONValue($0.shard)] })
+        return members
+    }
+
     public func encode(into writer: inout ByteWriter) {
+        if facts.timing != nil || source != nil {
+            var numbers = AttemptFacts()
+            (numbers.milliseconds, numbers.peakMemory) = (facts.timing?.storedCPU ?? 0, facts.timing?.startedAt ?? 0)
+            ShardResult(
+                shard: shard, state: .running, node: source?.job ?? "", attempts: source?.shard ?? 0, label: "",
+                facts: numbers
+            ).encode(into: &writer)
+        }
         writer.natural(shard)
         writer.u8(state.rawValue)
         writer.text(node, max: Limits.nameBytes)
@@ -107,6 +169,20 @@ public struct ShardResult: Hashable, Sendable {
     }
 
     init(decoding reader: inout ByteReader) throws(WireError) {
+        self = try ShardResult(record: &reader)
+        guard state == .running else { return }
+        let details: ShardResult = self
+        self = try ShardResult(record: &reader)
+        guard state != .running, shard == details.shard else {
+            throw .invalid(at: reader.position, what: "head after its details")
+        }
+        if details.facts.peakMemory > 0 {
+            facts.timing = AttemptTiming(startedAt: details.facts.peakMemory, storedCPU: details.facts.milliseconds)
+        }
+        if !details.node.isEmpty { source = ResultSource(job: details.node, shard: details.attempts) }
+    }
+
+    private init(record reader: inout ByteReader) throws(WireError) {
         shard = try reader.natural(max: ScatterGatherSpec.shardLimit)
         guard let state = ShardState(rawValue: try reader.u8()) else {
             throw .invalid(at: reader.position, what: "state of a shard")

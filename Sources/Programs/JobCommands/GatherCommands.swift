@@ -40,6 +40,7 @@ package struct GatherShow: ParsableCommand {
                 gather = gather.adding("dataLost", .string("\(loss)"))
             }
             gather = await ClusterAPI(client, loop).addingLabels(to: gather)
+            if gather["durable"] != nil { gather = gather.adding(await ClusterAPI(client, loop).recipe(of: id)) }
             if GatherText.isOver(gather) { gather = await UsageText.adding(to: gather, client) }
             Invocation.show(gather, human: UsageText.text(ofGather:))
         }

@@ -255,24 +255,36 @@ package struct GatherShards: ParsableCommand {
                 if !history.ended.isEmpty { members.value("history", history.document) }
                 return Invocation.print(.object(members))
             }
-            var table = Table("SHARD", "STATE", "NODE", "EXIT", "ATTEMPTS", "TIME", "MEMORY", "INPUT", "ERROR")
-            for head in heads {
-                table.add(
-                    "\(head.shard)", "\(head.state)", head.node, head.facts.exitCode.map { "\($0)" } ?? "-",
-                    "\(head.attempts)",
-                    "\(head.facts.milliseconds)ms",
-                    head.facts.peakMemory > 0 ? "\(head.facts.peakMemory >> 20)MiB" : "-", head.label, head.error)
-            }
-            writeOut(table.text())
-            GatherShards.show(history)
+            writeOut(GatherShards.table(heads))
+            GatherShards.show(history, of: failed ? Set(heads.map(\.shard)) : nil)
         }
     }
 
+    private static func table(_ heads: [ShardResult]) -> String {
+        func time(_ milliseconds: Int) -> String {
+            milliseconds < 60_000 ? "\(milliseconds)ms" : SlowAttempt.text(milliseconds: UInt64(milliseconds))
+        }
+        var table = Table(
+            "SHARD", "STATE", "NODE", "EXIT", "ATTEMPTS", "TIME", "MEMORY", "CPU", "START", "REUSED", "INPUT", "ERROR")
+        for head in heads {
+            let facts: AttemptFacts = head.facts
+            table.add(
+                "\(head.shard)", "\(head.state)", head.node, facts.exitCode.map { "\($0)" } ?? "-", "\(head.attempts)",
+                time(facts.milliseconds), facts.peakMemory > 0 ? "\(facts.peakMemory >> 20)MiB" : "-",
+                facts.timing?.cpuMilliseconds.map(time) ?? "-",
+                facts.timing.map { LogTime.seconds(milliseconds: UInt64($0.startedAt)) } ?? "-",
+                head.source.map { "\($0.job)/\($0.shard)" } ?? "-", head.label, head.error)
+        }
+        return table.text()
+    }
+
     /// On standard error, because programs read the table of shards.
-    private static func show(_ history: AttemptHistory) {
-        guard !history.ended.isEmpty else { return }
+    /// - Parameter shards: nil for all.
+    private static func show(_ history: AttemptHistory, of shards: Set<Int>?) {
+        let attempts: [SlowAttempt] = history.ended.filter { shards?.contains($0.shard) ?? true }
+        guard !attempts.isEmpty else { return }
         var table = Table("SHARD", "RUN", "ATTEMPT", "STATE", "NODE", "START", "TIME", "ERROR")
-        for attempt in history.ended {
+        for attempt in attempts {
             table.add(
                 "\(attempt.shard)", "\(attempt.run + 1)", "\(attempt.number)", attempt.state.rawValue, attempt.node,
                 attempt.startText, attempt.durationText, attempt.error)
@@ -286,12 +298,13 @@ extension ShardResult {
     fileprivate var failure: GatherFailure { GatherFailure(shard: shard, node: node, attempts: attempts, error: error) }
 
     fileprivate var document: JSONValue {
-        [
+        let document: JSONValue = [
             "shard": JSONValue(shard), "state": .string("\(state)"), "node": .string(node), "input": .string(label),
             "exitCode": facts.exitCode.map { JSONValue($0) } ?? .null, "attempts": JSONValue(attempts),
             "milliseconds": JSONValue(facts.milliseconds), "peakMemoryBytes": JSONValue(facts.peakMemory),
             "outputBytes": JSONValue(facts.outputBytes), "stderrBytes": JSONValue(facts.errorBytes),
             "error": .string(error), "discarded": .string(facts.leftover),
         ]
+        return document.adding(details)
     }
 }

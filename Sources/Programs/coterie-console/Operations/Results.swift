@@ -197,7 +197,7 @@ extension Call {
     static func head(_ result: ShardResult, position: Int, run: Int) -> JSONValue {
         let state = result.state == .done ? "done" : result.state == .timedOut ? "timedOut" : "failed"
         let facts = result.facts
-        return [
+        let head: JSONValue = [
             "shard": JSONValue(result.shard), "state": .string(state), "position": JSONValue(position),
             "run": JSONValue(run), "node": .string(result.node), "attempts": JSONValue(result.attempts),
             "label": .string(result.label), "error": .string(result.error),
@@ -205,5 +205,6 @@ extension Call {
             "stderrBytes": JSONValue(facts.errorBytes), "outputBytes": JSONValue(facts.outputBytes),
             "filesBytes": JSONValue(facts.fileBytes), "discarded": .string(facts.leftover),
         ]
+        return facts.timing == nil && result.source == nil ? head : head.adding(result.details)
     }
 }
