@@ -27,6 +27,20 @@ def running(client, name):
     return (client.ask("gather", "shards", name, "--running") or {}).get("shards")
 
 
+def test_a_drain_leaves_its_cause_and_what_the_shard_printed_while_it_saved(new_cluster):
+    with new_cluster(3) as cluster:
+        cluster.await_level()
+        client = cluster.client()
+        leaf = "trap 'sleep 0.5; echo saved; echo done >&2; exit' TERM; sleep 600 & wait"
+        client.run("scatter", "--detach", "--name=sweep", "--index=3", "--leaf", leaf)
+        until("the attempts are slow", lambda: sum(item["milliseconds"] > 4500 for item in running(client, "sweep") or []) > 1)
+        root = client.json("get", "pod", "gather-sweep-root")["spec"]["nodeName"]
+        client.run("drain", next(item["node"] for item in running(client, "sweep") if item["node"] != root))
+        attempt = until("the attempt is recorded", lambda: history(client, "sweep"))[0]
+        assert (attempt["error"], attempt["stdout"]) == ("its leaf was told to stop, as in a drain", "saved\n")
+        assert attempt["stderr"].endswith("done\n")
+
+
 def test_a_crash_a_time_limit_and_a_cancellation_leave_their_causes(new_cluster):
     with new_cluster(1, http=True) as cluster:
         client = cluster.client()

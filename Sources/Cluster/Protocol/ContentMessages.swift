@@ -30,6 +30,22 @@ public enum SlotMessage: UInt8, Sendable {
     case ready = 50
     /// Sent by the node: another pod needs the leaf's resources, so the leaf must hand its shards back and exit.
     case dismissed = 51
+    /// Sent by the node to a leaf that runs without slots: it counts as holding one, and must ask from now on.
+    case takeTurns = 52
+    /// Answers a request of ``wantApart(crowdLimit:)``.
+    case grantedApart = 53
+
+    private static let firstApart: UInt8 = 64
+
+    /// The byte that asks for a slot on a node that runs at most so many shards meanwhile, rounded down to a power of two.
+    public static func wantApart(crowdLimit: Int) -> UInt8 {
+        firstApart + UInt8(min(Int.bitWidth - 1 - max(crowdLimit, 1).leadingZeroBitCount, 15))
+    }
+
+    /// Nil if the byte is not one of ``wantApart(crowdLimit:)``.
+    public static func crowdLimit(wantedBy byte: UInt8) -> Int? {
+        (firstApart...firstApart + 15).contains(byte) ? 1 << Int(byte - firstApart) : nil
+    }
 }
 
 /// The class of a write, which decides how much of a node's storage budget the write may fill. Input has the lowest

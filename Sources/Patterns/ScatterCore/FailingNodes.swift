@@ -93,7 +93,8 @@ extension AttemptOutcome {
     /// that it killed for lack of memory, SIGKILL is all that shows, and a shell turns that into exit code 137.
     var mayBlameNode: Bool {
         switch self {
-        case .exited(0), .exited(137), .signalled(9), .timedOut, .outOfMemory, .cancelled, .impossible: false
+        case .exited(0), .exited(137), .signalled(9), .timedOut, .outOfMemory, .crowdedOut, .cancelled, .impossible:
+            false
         case .exited, .signalled, .notStarted, .notStored: true
         }
     }

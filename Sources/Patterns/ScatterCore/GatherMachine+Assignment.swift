@@ -6,6 +6,7 @@ extension GatherMachine {
     /// Gives shards to the waiting leaves, as long as suitable shards are available.
     mutating func assign(_ now: MonotonicTime) {
         if now >= review.due, state == .running { reviewSuspects(now) }
+        if isOpen, !missingAttempts.isEmpty { failShardsWithTooManyLosses() }
         guard isOpen, state == .running, !waiting.isEmpty, !isGivingUp else { return }
         let isLocated: Bool = !holders.isEmpty
         for onlyIdle in [true, false] {
@@ -66,7 +67,7 @@ extension GatherMachine {
             .give(
                 ShardGrant(
                     leaf: leaf, attempt: id, shard: shard, number: number, isHedge: isHedge, deadline: deadline,
-                    isQueued: isQueued)))
+                    isQueued: isQueued, crowdLimit: crowdLimit(of: shard))))
     }
 
     mutating func begin(_ attempt: Attempt) {
@@ -76,6 +77,7 @@ extension GatherMachine {
             counts.hedged += 1
         } else {
             if shards[shard].attempts > 0 { counts.retried += 1 }
+            if !missingAttempts.isEmpty { missingAttempts[shard] = nil }
             shards[shard].state = .running
             counts.pending -= 1
             counts.running += 1

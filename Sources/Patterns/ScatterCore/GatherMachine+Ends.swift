@@ -31,15 +31,27 @@ extension GatherMachine {
         let shard = attempt.shard
         effects.append(.discard(attempt.id))
         if outcome == .cancelled { return handBack(attempt, now: now) }
-        let verdict = outcome.verdict
         let node = node(of: attempt.leaf)
+        if case .crowdedOut(let limit) = outcome {
+            if separate(shard, crowdLimit: limit) {
+                return lose(attempt, node: node, isRemoved: true, blamesShard: false, now: now)
+            }
+            return count(.outOfMemory, of: attempt, on: node, standardError: standardError, now: now)
+        }
+        count(outcome, of: attempt, on: node, standardError: standardError, now: now)
+    }
+
+    private mutating func count(
+        _ outcome: AttemptOutcome, of attempt: Attempt, on node: String, standardError: String, now: MonotonicTime
+    ) {
+        let (shard, verdict): (Int, AttemptOutcome.Verdict) = (attempt.shard, outcome.verdict)
         if spares(shard, on: node, outcome, standardError: standardError, now: now) {
             if shards[shard].copies == 0 { putBack(shard, due: now) }
             return
         }
         shards[shard].failures &+= 1
         let isStrike: Bool = noteFailure(of: attempt, outcome, standardError: standardError, now: now)
-        if !isStrike { shards[shard].hasOwnFailure = true }
+        if !isStrike { shards[shard].ownFailures &+= 1 }
         avoidPlace(of: attempt, isUnfit: verdict == .retryElsewhere, isStrike: isStrike, now: now)
         if verdict == .final || Int(shards[shard].failures) > options.retries {
             // If the retries are used up but other attempts of the shard still run, wait for those attempts. An exit
@@ -73,11 +85,12 @@ extension GatherMachine {
             shards[shard].copies -= 1
             effects.append(.discard(attempt.id))
         }
-        if blamesShard { shards[shard].losses &+= 1 }
-        if Int(shards[shard].losses) > options.lossLimit + options.retries {
+        // The loss of an earlier root's attempt was counted when this root began.
+        if blamesShard, missingAttempts[shard] == nil { shards[shard].losses &+= 1 }
+        if let verdict = verdictOnLosses(of: shard) {
             cancelCopies(of: shard)
             counts.running -= 1
-            return giveUp(shard, node: node, .notStarted("its leaf was lost \(shards[shard].losses) times"))
+            return giveUp(shard, node: node, verdict)
         }
         if shards[shard].copies > 0 { return }
         if Int(shards[shard].failures) > options.retries {
@@ -137,6 +150,8 @@ extension GatherMachine {
     /// Moves the shard to a final state and counts it there. The caller must decrement the count of the previous state.
     mutating func settle(_ shard: Int, as state: ShardState, isAnnounced: Bool = true) {
         withdraw(shard)
+        if !separations.isEmpty { separations[shard] = nil }
+        if !missingAttempts.isEmpty { missingAttempts[shard] = nil }
         if state != .done, !fitness.witnesses.isEmpty { noteEnd(of: shard, doneOn: nil) }
         if shards[shard].isDirect { return forget(direct: shard, as: state) }
         if !holders.isEmpty { holders[shard] = nil }

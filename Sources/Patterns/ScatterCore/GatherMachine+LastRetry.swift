@@ -20,7 +20,7 @@ extension GatherMachine {
     /// The nodes on which the shard has failed, if they may be at fault for all its failures.
     private func doubtfulNodes(of shard: Int) -> [String] {
         // A job that is to stop at its first failure must not wait hours for a second opinion.
-        guard !options.failsFast, !shards[shard].hasOwnFailure else { return [] }
+        guard !options.failsFast, shards[shard].ownFailures == 0 else { return [] }
         let nodes: [String] = shards[shard].avoid.filter(\.isStrike).map(\.node)
         let isOneNode: Bool = nodes.allSatisfy { $0 == nodes.first }
         return nodes.contains(where: isOneNode ? hasSucceeded : hasWorked) ? [] : nodes
@@ -28,9 +28,13 @@ extension GatherMachine {
 
     /// The leaves whose queued shards are all kept from every idle leaf, so that a recall would only bring them back.
     var leavesWithReservedQueues: Set<LeafID> {
-        guard !failing.records.isEmpty else { return [] }
+        guard !failing.records.isEmpty || !separations.isEmpty else { return [] }
         let idle: Set<String> = Set(idleLeaves.map(node(of:)))
-        let movable: [QueuedShard] = queued.values.filter { entry in idle.contains { !reserves(entry.shard, from: $0) }
+        let movable: [QueuedShard] = queued.values.filter { entry in
+            let isBlocked: Bool = separations[entry.shard]?.crowdedNodes.last == node(of: entry.leaf)
+            return isBlocked
+                ? !betterNodes(for: entry.shard, among: idle).isEmpty
+                : idle.contains { !reserves(entry.shard, from: $0) }
         }
         return Set(queued.values.map(\.leaf)).subtracting(movable.map(\.leaf))
     }

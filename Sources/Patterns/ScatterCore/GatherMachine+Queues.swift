@@ -34,6 +34,9 @@ extension GatherMachine {
         (leaves[at].isBlocked, leaves[at].isRecalled) = (true, false)
         if !leaves[at].lacksCore { reviewSoon() }
         leaves[at].lacksCore = true
+        if options.separates, let id = nextQueued(at: leaf), let shard = queued[id]?.shard {
+            noteCrowded(leaves[at].node, for: shard)
+        }
     }
 
     /// Takes back attempts that the leaf will not start, and clears the leaf's open requests for shards.
@@ -56,6 +59,7 @@ extension GatherMachine {
     /// Handles a leaf that will start no more shards. Its running attempts continue, and its queued shards go to other
     /// leaves without using up an attempt.
     public mutating func leaving(_ leaf: LeafID, now: MonotonicTime) {
+        if let at = position(of: leaf) { leaves[at].hasLeft = true }
         returned(queuedAttempts(at: leaf), by: leaf, now: now)
     }
 

@@ -11,6 +11,7 @@ extension GatherMachine {
         var options = GatherOptions(job.spec)
         options.deadline = options.deadline.map { max($0 - elapsed, .zero) }
         options.observesFitness = observesFitness
+        options.separates = observesFitness && job.createdAtLevel >= FeatureLevel.separation
         options.timeoutGrace = options.timeoutGrace + max(job.stopWait - StopWait.usual, .zero)
         self.init(options: options, now: now)
         // Leaves report attempts that earlier roots gave them. To keep the ids of different roots distinct, each id
@@ -20,7 +21,7 @@ extension GatherMachine {
         counts.hedged = job.status.hedged
         for share in job.status.nodes { doneByNode[share.node] = share.done }
         fitness.nodes = job.status.unfitNodes.filter(\.isProven)
-        earlierAttempts = job.history.numbers(inRun: job.run)
+        earlierAttempts = job.history.latest(inRun: job.run)
         follow(job, now: now)
         if job.hasFailedFast { abort() }
     }
@@ -38,10 +39,10 @@ extension GatherMachine {
                 settle(shard, as: state, isAnnounced: false)
             } else {
                 addShard()
-                guard !earlierAttempts.isEmpty, let number = earlierAttempts.removeValue(forKey: shard) else {
+                guard !earlierAttempts.isEmpty, let latest = earlierAttempts.removeValue(forKey: shard) else {
                     continue
                 }
-                shards[shard].attempts = UInt32(clamping: number)
+                inherit(latest)
                 if !shards[shard].isFresh { scheduleRetry(shard, due: now) }
             }
         }

@@ -43,10 +43,10 @@ extension GatherMachine {
     }
 
     /// Whether the shard must not go to this leaf now: it failed on this leaf or node recently, and another leaf is
-    /// available or may still start. Or its last retry is kept for another node, or it must keep apart from shards there.
+    /// available or may still start. Or its last retry is kept for another node, or it needs a less crowded one.
     private func isKept(_ shard: Int, from leaf: LeafID, _ now: MonotonicTime) -> Bool {
         let own: String = node(of: leaf)
-        if reserves(shard, from: own) || separates(shard, from: own) { return true }
+        if reserves(shard, from: own) || prefersAnotherNode(shard, to: own) { return true }
         if shards[shard].avoid.contains(where: { $0.heldUntil > now && $0.node == own }) { return true }
         let avoid: [Place] = shards[shard].avoid.filter { $0.until > now }
         if avoid.contains(where: { $0.node == own }), hasLeaf(outside: avoid) { return true }

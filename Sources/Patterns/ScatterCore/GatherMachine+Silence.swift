@@ -35,7 +35,4 @@ extension GatherMachine {
         finishIfDone()
         assign(now)
     }
-
-    /// Forgets a shard's losses. One of its attempts has outlived them, so they were those of connections.
-    mutating func survived(shard: Int) { shards[shard].losses = 0 }
 }

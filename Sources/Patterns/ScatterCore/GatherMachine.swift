@@ -28,13 +28,15 @@ public struct GatherMachine: Sendable {
         var attempts: UInt32 = 0
         var failures: UInt16 = 0
         var losses: UInt16 = 0
+        /// The attempts that were stopped with their leaf, as in a drain.
+        var stops: UInt8 = 0
         /// The places where the shard has failed, latest last; at most four.
         var avoid: [Place] = []
         /// Whether a client sent the shard straight to the root. Such a shard waits in `retries` even for its first
         /// attempt.
         var isDirect: Bool = false
-        /// Whether the shard has failed in a way that says nothing against a node, such as late or for lack of memory.
-        var hasOwnFailure: Bool = false
+        /// The failures that say nothing against a node, such as late ones or those for lack of memory.
+        var ownFailures: UInt16 = 0
 
         var isFresh: Bool { state == .pending && attempts == 0 && !isQueued && !isDirect }
     }
@@ -83,6 +85,8 @@ public struct GatherMachine: Sendable {
         var isBlocked = false
         /// Whether the leaf has waited for a core since it last started a shard, even if it has returned its shards.
         var lacksCore: Bool = false
+        /// Whether the leaf has announced its end.
+        var hasLeft: Bool = false
 
         /// The number of shards that the leaf's program works on. A leaf runs one shard at a time, although its earlier
         /// attempts count as running while they deliver their results.
@@ -119,8 +123,11 @@ public struct GatherMachine: Sendable {
     /// The leaves that have open requests for shards, in the order of their requests.
     var waiting: [LeafID] = []
     var nextAttempt: UInt64 = 1
-    /// For the slow shards that have not been added yet: the number of their last attempt under an earlier root.
-    var earlierAttempts: [Int: Int] = [:]
+    /// For the slow shards that have not been added yet: their last attempt under an earlier root.
+    var earlierAttempts: [Int: SlowAttempt] = [:]
+    /// By shard: the attempts that ran when the earlier root ended, and that no leaf has reported since.
+    var missingAttempts: [Int: SlowAttempt] = [:]
+    var separations: [Int: Separation] = [:]
     var durations = DurationHistogram()
     /// The longest of the `durations`.
     var longestDuration: TimeSpan = .zero
@@ -236,13 +243,14 @@ public struct GatherMachine: Sendable {
         reviewSoon()
         let at = index(of: leaf)
         guard at < leaves.count, leaves[at].id == leaf else { return }
-        let node = leaves[at].node
+        let (node, hasLeft): (String, Bool) = (leaves[at].node, leaves[at].hasLeft)
         leaves.remove(at: at)
         waiting.removeAll { $0 == leaf }
         guard state == .running else { return }
         for id in queuedAttempts(at: leaf) { takeBack(id, now: now) }
         for attempt in attempts where attempt.leaf == leaf {
-            lose(attempt, node: node, blamesShard: blamesShards, now: now)
+            if hasLeft { shards[attempt.shard].stops &+= 1 }
+            lose(attempt, node: node, blamesShard: blamesShards && !hasLeft, now: now)
         }
         finishIfDone()
         assign(now)

@@ -199,6 +199,11 @@ public enum GatherMessage: Hashable, Sendable {
     case adopted(AttemptID, as: AttemptID)
     /// The results of these attempts are committed, so the leaf can delete its copies.
     case release([AttemptID])
+    /// Follows `shard` if the attempt may take its node down: the leaf reports its start, but runs it only after
+    /// `proceed`. See ``SlotShares`` for the limit. Both messages need ``FeatureLevel/separation``.
+    case watch(AttemptID, crowdLimit: Int?)
+    /// The job's record has the start of this attempt.
+    case proceed(AttemptID)
 
     /// Inspects or cancels running shards. Sent between client and root, and between root and leaf. A peer of an
     /// earlier release closes the connection when it receives this message.
@@ -251,6 +256,8 @@ public enum GatherMessage: Hashable, Sendable {
         case .adopted: 56
         case .release: 57
         case .storedInput: 58
+        case .watch: 59
+        case .proceed: 60
         case .inspection: 90
         case .direct: 91
         }
@@ -343,7 +350,11 @@ public enum GatherMessage: Hashable, Sendable {
             w.u64(attempt.number)
             outcome.encode(into: &w)
             facts.encode(into: &w)
-        case .queued(let attempt), .started(let attempt): w.u64(attempt.number)
+            if let timing = facts.timing { for value in [timing.startedAt, timing.storedCPU] { w.natural(value) } }
+        case .watch(let attempt, let limit):
+            w.u64(attempt.number)
+            w.natural(limit ?? 0)
+        case .queued(let attempt), .started(let attempt), .proceed(let attempt): w.u64(attempt.number)
         case .onNode(let node): node.write(to: &w)
         case .offer(let attempt, let shard, let number):
             w.u64(attempt.number)
@@ -431,7 +442,17 @@ public enum GatherMessage: Hashable, Sendable {
         case 36: return .alive
         case 47: return .queued(AttemptID(try r.u64()))
         case 37:
-            return .finished(AttemptID(try r.u64()), try AttemptOutcome(decoding: &r), try AttemptFacts(decoding: &r))
+            let (attempt, outcome) = (AttemptID(try r.u64()), try AttemptOutcome(decoding: &r))
+            var facts = try AttemptFacts(decoding: &r)
+            if !r.isAtEnd {
+                facts.timing = AttemptTiming(
+                    startedAt: try r.natural(max: 1 << 50), storedCPU: try r.natural(max: 1 << 44))
+            }
+            return .finished(attempt, outcome, facts)
+        case 59:
+            let (attempt, limit) = (AttemptID(try r.u64()), try r.natural(max: 1 << 20))
+            return .watch(attempt, crowdLimit: limit > 0 ? limit : nil)
+        case 60: return .proceed(AttemptID(try r.u64()))
         case 38:
             return .offer(
                 AttemptID(try r.u64()), shard: try r.natural(max: GatherProgress.shardLimit),
@@ -479,6 +500,9 @@ public enum GatherMessage: Hashable, Sendable {
 }
 
 extension AttemptOutcome {
+    /// Precedes the limit of `crowdedOut`, in the text of `notStarted`. A root of an earlier release retries the shard.
+    private static let crowdedWords: String = "its node ran out of memory; the number of shards that fit is "
+
     fileprivate func encode(into w: inout ByteWriter) {
         switch self {
         case .exited(let code):
@@ -503,6 +527,9 @@ extension AttemptOutcome {
         case .notStored(let why):
             w.u8(3)
             w.string(LegacyWording.notStored + why)
+        case .crowdedOut(let limit):
+            w.u8(3)
+            w.string(AttemptOutcome.crowdedWords + "\(limit)")
         }
     }
 
@@ -517,6 +544,10 @@ extension AttemptOutcome {
             let prefix = LegacyWording.notStored.utf8
             if why.utf8.starts(with: prefix) {
                 self = .notStored(String(decoding: why.utf8.dropFirst(prefix.count), as: UTF8.self))
+            } else if why.hasPrefix(AttemptOutcome.crowdedWords),
+                let limit = UInt16(why.dropFirst(AttemptOutcome.crowdedWords.count)), limit > 0
+            {
+                self = .crowdedOut(crowdLimit: Int(limit))
             } else {
                 self = why == LegacyWording.outOfMemory ? .outOfMemory : .notStarted(why)
             }

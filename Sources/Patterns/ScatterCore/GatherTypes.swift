@@ -20,6 +20,8 @@ public struct GatherOptions: Hashable, Sendable {
 
     /// Whether other nodes are tried before a missing program or a failed setup is blamed on the job.
     public var observesFitness: Bool = false
+    /// Whether leaves and nodes can run a shard with fewer neighbours.
+    public var separates: Bool = false
 
     // The following settings are not available to users. Tests use small values.
 
@@ -32,6 +34,8 @@ public struct GatherOptions: Hashable, Sendable {
     /// How many times a shard's leaf may be lost, in addition to the number of retries. After that the shard fails,
     /// because it presumably kills its leaves.
     public var lossLimit = 5
+    /// The same for announced stops. No drain or scaling comes near it, but a command may signal its own leaf.
+    public var stopLimit: Int = 30
     /// How long a failed shard avoids the leaf and node on which it failed, provided that other leaves exist.
     public var avoidance = TimeSpan.seconds(2)
     /// Replaces `avoidance` after exit code 75, with which a command asks for another node.
@@ -110,6 +114,8 @@ public enum AttemptOutcome: Hashable, Sendable {
     case cancelled
     /// The kernel killed one of its processes for lack of memory, whatever the exit code was.
     case outOfMemory
+    /// Its node ended it for lack of memory while other shards ran there. It may fit within this limit (``SlotShares``).
+    case crowdedOut(crowdLimit: Int)
     /// The node could not store the attempt's output, whatever the exit code was.
     case notStored(String)
 
@@ -121,7 +127,7 @@ public enum AttemptOutcome: Hashable, Sendable {
     public var verdict: Verdict {
         switch self {
         case .exited(let code): AttemptOutcome.verdict(ofExit: code)
-        case .signalled, .timedOut, .notStarted, .outOfMemory: .retry
+        case .signalled, .timedOut, .notStarted, .outOfMemory, .crowdedOut: .retry
         case .notStored: .retryElsewhere
         case .cancelled: .retry
         case .impossible: .final
@@ -145,7 +151,7 @@ public enum AttemptOutcome: Hashable, Sendable {
     public var hasReason: Bool {
         switch self {
         case .exited(let code): code != 0
-        case .signalled, .timedOut, .outOfMemory, .notStored: true
+        case .signalled, .timedOut, .outOfMemory, .crowdedOut, .notStored: true
         case .notStarted, .impossible, .cancelled: false
         }
     }
@@ -156,7 +162,7 @@ public enum AttemptOutcome: Hashable, Sendable {
         case .exited(let code): code
         case .signalled(let number): 128 &+ number
         case .timedOut: 128 + 15
-        case .outOfMemory: 128 + 9
+        case .outOfMemory, .crowdedOut: 128 + 9
         case .notStarted, .impossible, .cancelled, .notStored: nil
         }
     }
@@ -172,6 +178,7 @@ public enum AttemptOutcome: Hashable, Sendable {
         case .impossible(let why): why
         case .cancelled: "cancelled"
         case .outOfMemory: "out of memory: one of its processes was killed; raise --memory"
+        case .crowdedOut: "its node ran out of memory, so it runs again with fewer neighbours"
         case .notStored(let why): "the node could not store its output: \(why)"
         }
     }
@@ -182,7 +189,7 @@ public enum AttemptOutcome: Hashable, Sendable {
         case .signalled(let number): .signalled(number)
         case .timedOut: .timedOut
         case .cancelled: .cancelled
-        case .outOfMemory: .outOfMemory
+        case .outOfMemory, .crowdedOut: .outOfMemory
         case .notStarted, .impossible, .notStored: .other
         }
     }
@@ -213,6 +220,8 @@ public struct ShardGrant: Hashable, Sendable {
     public var deadline: MonotonicTime?
     /// If true, the attempt does not count as running until its leaf reports that it has started.
     public var isQueued = false
+    /// See ``SlotShares``.
+    public var crowdLimit: Int?
 }
 
 /// Why attempts are cancelled.

@@ -20,6 +20,8 @@ extension LeafMachine {
 
     var hasWorkAtHand: Bool { !launched.isEmpty || !waiting.isEmpty }
 
+    var nextTaskToRun: Task? { waiting.first.flatMap { tasks[$0] } }
+
     /// Sends results, requests shards and starts shards, as far as each is possible. Sending a piece of a result or
     /// starting a shard changes `conditions`, so the method then stops and requests another ``LeafEffect/advance``.
     public mutating func advance(_ conditions: LeafConditions, now: MonotonicTime) {
@@ -31,11 +33,15 @@ extension LeafMachine {
 
         let window: Int = sendsAhead ? lookahead.window(of: conditions.window) : conditions.window
         slot.sayReady(&effects)
-        if conditions.isIdle {
+        while let id = waiting.first, tasks[id] == nil { waiting.removeFirst() }
+        if waiting.isEmpty { slot.withdrawApart() }
+        if conditions.isIdle, !awaitsRecord {
             let hasQuickShard: Bool = !waiting.isEmpty && (conditions.window > 1 || window > LeafMachine.slowWindow)
             slot.release(unlessFresh: slotWait == .reserving || hasQuickShard, now: now)
         }
-        if slotWait == .awaiting, slot.acquire(now: now, &effects) { slotWait = .reserving }
+        if slotWait == .awaiting, slot.acquire(crowdLimit: nextTaskToRun?.crowdLimit, now: now, &effects) {
+            slotWait = .reserving
+        }
         ask(upTo: window)
 
         let isQuick: Bool = window > LeafMachine.unbatchedWindow
@@ -76,11 +82,12 @@ extension LeafMachine {
 
     /// Starts the next waiting shard if possible, and returns whether it did.
     private mutating func launch(_ conditions: LeafConditions, isQuick: Bool, now: MonotonicTime) -> Bool {
-        while let id = waiting.first, tasks[id] == nil { waiting.removeFirst() }
         // Start nothing while out of contact with the root, which may have given this leaf's shards to other leaves.
         let isInTouch: Bool = isConnected && now - conditions.lastHeard < LeafMachine.doubt
         guard let id = waiting.first, isInTouch, launched.count < waiting.depth, conditions.hasRoom,
-            hasLease(now: now), lease == nil || epochCheck == .none, slot.acquire(now: now, &effects)
+            hasLease(now: now), lease == nil || epochCheck == .none, watched == nil,
+            case let isWatched = tasks[id]?.isWatched == true, !isWatched || launched.isEmpty,
+            slot.acquire(crowdLimit: tasks[id]?.crowdLimit, now: now, &effects)
         else { return false }
         waiting.removeFirst()
         tasks[id]?.stage = .launched
@@ -89,10 +96,17 @@ extension LeafMachine {
         if launched.count == 1 {
             lookahead.progressedAt = now
             announce()
-            if !isQuick || (tasks[id]?.number ?? 1) > 1 { effects.append(.flush) }
+            if !isQuick || isWatched || (tasks[id]?.number ?? 1) > 1 { effects.append(.flush) }
         }
-        effects.append(.run(id))
+        if isWatched { watched = (id, true) } else { effects.append(.run(id)) }
         return true
+    }
+
+    /// Passes the watched task to the program.
+    mutating func proceed() {
+        guard let (id, isHeld) = watched, isHeld else { return }
+        watched = (id, false)
+        effects.append(.run(id))
     }
 
     /// Tells the root which shard the program works on.

@@ -22,6 +22,7 @@ extension LeafMachine {
         precondition(queued.count == Set(queued).count && Set(queued) == tasks(at: .waiting), "the backlog")
         let running: Set<LeafTaskID> = Set((0..<launched.count).map { launched[$0] })
         precondition(running.isSuperset(of: tasks(at: .launched)) && running.isSuperset(of: endedEarly))
+        if let watched { precondition(running == [watched.id], "a watched task runs by itself") }
         for position in 0..<outbox.count {
             guard let task = all[outbox[position]] else { continue }
             precondition(task.stage == .ended && task.rootView != .unknown, "a root gets only results that it expects")

@@ -34,6 +34,7 @@ extension LeafMachine {
         forgetDroppedInBacklog()
         launched = FIFO()
         endedEarly = []
+        watched = nil
         program = .none
         slot = LeafSlot(isNeeded: job.spec.sharesSlots)
         lease = job.spec.here == nil ? nil : LeafLease()
@@ -106,6 +107,7 @@ extension LeafMachine {
         // An adopted attempt counts as started.
         tasks[id]?.rootView = .started
         effects.append(.adopt(id, as: new))
+        guard watched?.id != id || !awaitsRecord else { return sendsAhead ? send(.started(new)) : proceed() }
         if tasks[id]?.stage == .ended { outbox.append(id) }
     }
 }

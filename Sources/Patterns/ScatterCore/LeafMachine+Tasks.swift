@@ -74,6 +74,7 @@ extension LeafMachine {
     ) {
         guard !isStopped else { return }
         let succeeded: Bool = outcome == .exited(0)
+        if watched?.id == id { watched = nil }
         if launched.first == id { launched.popFirst() } else { endedEarly.insert(id) }
         while !endedEarly.isEmpty, let first = launched.first, endedEarly.remove(first) != nil { launched.popFirst() }
         lookahead.ended(succeeded: succeeded, now: now)
@@ -123,7 +124,7 @@ extension LeafMachine {
         send(peer.isReplicated ? .finished(task.attempt, outcome, facts) : .ended(task.attempt, outcome))
         // Send the result of a retried shard at once. If it stayed in the buffer and the next shard killed this leaf,
         // the root would count that loss against the retried shard too.
-        if task.number > 1 { effects.append(.flush) }
+        if task.number > 1 || task.isWatched { effects.append(.flush) }
         if !peer.isReplicated || outcome != .exited(0) { drop(id) }
     }
 
@@ -131,6 +132,7 @@ extension LeafMachine {
     mutating func drop(_ id: LeafTaskID, grace: TimeSpan = .zero) {
         guard let task = tasks.removeValue(forKey: id) else { return }
         taskOfAttempt[task.attempt] = nil
+        if watched?.id == id, awaitsRecord { (watched, launched) = (nil, FIFO()) }
         heldBytes -= task.resultBytes
         if task.stage.isUnstarted || task.stage == .launched { active -= 1 }
         effects.append(.drop(id, grace: grace))

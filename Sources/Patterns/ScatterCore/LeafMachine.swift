@@ -96,6 +96,9 @@ public struct LeafMachine {
         var rootView: RootView = .given
         var storedInput: [BlobPart] = []
         var resultBytes: Int = 0
+        /// See ``GatherMessage/watch(_:crowdLimit:)``.
+        var isWatched: Bool = false
+        var crowdLimit: Int?
     }
 
     let settings: LeafSettings
@@ -121,6 +124,9 @@ public struct LeafMachine {
     var waiting: LeafBacklog<LeafTaskID> = LeafBacklog()
     /// The tasks that the program has, oldest first.
     var launched: FIFO<LeafTaskID> = FIFO()
+    /// The watched task that is launched. No other is launched meanwhile, and the program gets it only when the root
+    /// says so.
+    var watched: (id: LeafTaskID, isHeld: Bool)?
     /// The tasks whose results must still be sent to the root.
     var outbox: FIFO<LeafTaskID> = FIFO()
     /// Launched tasks that have ended before an older one.
@@ -163,6 +169,9 @@ public struct LeafMachine {
 
     /// Whether the leaf has shards that have not reached the program.
     public var hasUnstartedShards: Bool { tasks.values.contains(where: \.stage.isUnstarted) }
+
+    /// Whether the leaf keeps its slot for a shard whose start the root is recording.
+    public var awaitsRecord: Bool { watched?.isHeld == true }
 
     var isConnected: Bool { phase != .dialling && phase != .stopped }
     var sendsAhead: Bool { peer?.sendsAhead ?? false }
@@ -215,6 +224,11 @@ public struct LeafMachine {
         case .storedInput(let attempt, let parts):
             if let id = task(receiving: attempt) { tasks[id]?.storedInput += parts }
         case .shardInputEnd(let attempt): if let id = task(receiving: attempt) { inputEnded(id, now: now) }
+        case .watch(let attempt, let limit):
+            guard let id = task(receiving: attempt) else { break }
+            tasks[id]?.isWatched = true
+            tasks[id]?.crowdLimit = limit
+        case .proceed(let attempt): if taskOfAttempt[attempt] == watched?.id { proceed() }
         case .adopted(let old, let new): adopted(old, as: new)
         case .cancel(let attempt, let grace): if let id = taskOfAttempt[attempt] { drop(id, grace: grace) }
         case .release(let attempts): for attempt in attempts { if let id = taskOfAttempt[attempt] { drop(id) } }
@@ -235,8 +249,10 @@ public struct LeafMachine {
         // next shard must still be released.
         advanceSoon()
         if !launched.isEmpty, !hasLease(now: now) { return exit(code: LeafLeases.fencedCode) }
+        // A held shard waits for the next root, but must not keep other jobs from the node for long.
+        if let id = watched?.id, awaitsRecord, !isConnected, now - rootHeardAt > settings.rootSilence { drop(id) }
         guard isConnected else { return }
-        let blocked: Task? = peer?.isReplicated == true && conditions.isIdle ? waiting.first.flatMap { tasks[$0] } : nil
+        let blocked: Task? = peer?.isReplicated == true && conditions.isIdle && !awaitsRecord ? nextTaskToRun : nil
         send(blocked.map { .queued($0.attempt) } ?? .alive)
         let silence: TimeSpan = now - conditions.lastHeard
         if silence > settings.rootSilence {

@@ -12,6 +12,10 @@ public enum SlotEvent: Hashable, Sendable {
     /// The stream has ended, or could not be opened.
     case lost
     case granted
+    /// The answer to a request with a crowd limit. It differs, because the answer to an earlier request may be under way.
+    case grantedApart
+    /// The node counts a leaf that runs without slots as holding one, because a shard there has a crowd limit.
+    case takeTurns
     /// The node needs the leaf's resources for other pods, and will grant it no further slot.
     case dismissed
 }
@@ -42,16 +46,22 @@ struct LeafSlot {
 
     /// Whether a leaf that runs without slots must still send `ready`, which tells the node that it can be dismissed.
     private var owesReady: Bool = false
+    private var isConnected: Bool = false
+    /// The crowd limit (see `SlotShares`) of the slot that the leaf wants or holds.
+    private var crowdLimit: Int?
 
     init(isNeeded: Bool) { state = isNeeded ? .dialling : .unneeded }
 
     mutating func handle(_ event: SlotEvent, now: MonotonicTime) {
-        if state == .unneeded, event != .dismissed { return owesReady = event == .connected }
         guard state != .dismissed else { return }
         switch event {
-        case .connected: state = .connected
-        case .lost: state = .unreachable
-        case .granted: if state == .wanted { state = .granted(at: now) }
+        case .connected, .lost:
+            isConnected = event == .connected
+            owesReady = isConnected && state == .unneeded
+            if state != .unneeded { state = isConnected ? .connected : .unreachable }
+        case .granted, .grantedApart:
+            if state == .wanted, (event == .granted) == (crowdLimit == nil) { state = .granted(at: now) }
+        case .takeTurns: if state == .unneeded { state = .held(since: now) }
         case .dismissed: state = .dismissed
         }
     }
@@ -66,17 +76,25 @@ struct LeafSlot {
     }
 
     /// Whether a shard may start now. Asks for a slot if the leaf has none.
-    mutating func acquire(now: MonotonicTime, _ effects: inout FIFO<LeafEffect>) -> Bool {
+    /// - Parameter limit: the shard's crowd limit. It may differ from the last one only while no shard runs.
+    mutating func acquire(crowdLimit limit: Int?, now: MonotonicTime, _ effects: inout FIFO<LeafEffect>) -> Bool {
         switch state {
-        case .unneeded, .unreachable: return true
-        case .dialling, .connected, .wanted, .dismissed: return false
-        case .granted(let since), .held(let since): return now - since < LeafSlot.timeSlice
-        case .free, .spent:
-            state = .wanted
-            effects.append(.slot(.want))
-            return false
+        case .unreachable: return true
+        case .unneeded where limit == nil: return true
+        case .unneeded where !isConnected: state = .dialling
+        case .dialling, .connected, .dismissed: break
+        case .wanted where limit == crowdLimit: break
+        case .granted(let since) where limit == crowdLimit, .held(let since) where limit == crowdLimit:
+            return now - since < LeafSlot.timeSlice
+        case .unneeded, .free, .spent, .wanted, .granted, .held:
+            (state, crowdLimit) = (.wanted, limit)
+            effects.append(.slot(limit.map { .wantApart(crowdLimit: $0) } ?? .want))
         }
+        return false
     }
+
+    /// Withdraws a request with a crowd limit whose shard is gone, for which the node would hold other shards back.
+    mutating func withdrawApart() { if state == .wanted, crowdLimit != nil { state = .spent } }
 
     /// Gives up the slot while no shard runs. With `unlessFresh`, the slot is kept for the rest of its time slice.
     mutating func release(unlessFresh: Bool, now: MonotonicTime) {

@@ -48,6 +48,7 @@ public struct LeafConditions: Sendable {
 /// A leaf's message to its node's ``SlotShares``, which decides which leaves may run on the node's cores.
 public enum SlotRequest: Hashable, Sendable {
     case ready, want, release
+    case wantApart(crowdLimit: Int)
 }
 
 /// Instructions to the driver, to be carried out in this order. "Answered by" names the method of ``LeafMachine`` that

@@ -25,6 +25,11 @@ extension RootMachine {
         /// Why the plan has cancelled the attempt, and the end of a failed attempt's standard error.
         var cancellation: CancelReason?
         var standardError: String = ""
+        /// Whether its leaf runs it only once the job's record has its start.
+        var isWatched: Bool = false
+        var isAdopted: Bool = false
+        /// Whether its leaf has announced its end.
+        var isStopped: Bool = false
         var inputBytes: UInt64 = 0
         /// The size of the body that the driver keeps.
         var bodyBytes: Int = 0
@@ -66,8 +71,10 @@ extension RootMachine {
             return send(.cancel(old, grace: .zero), to: leaf)
         }
         // A leaf that has made no progress for the grace period may lose each connection to its own result.
-        if outages.contains(links[at].pod), !outages.isOverdue(links[at].pod) { plan.survived(shard: shard) }
+        plan.found(
+            attemptOf: shard, forgetsLosses: outages.contains(links[at].pod) && !outages.isOverdue(links[at].pod))
         begin(grant, now: now)
+        attempts[grant.attempt]?.isAdopted = true
         send(.adopted(old, as: grant.attempt), to: leaf)
         effects.append(.describeInput(grant.attempt, shard: shard))
     }
@@ -169,6 +176,7 @@ extension RootMachine {
         case .recall(let leaf): if position(of: leaf) != nil { send(.recall, to: leaf) }
         case .accept(let shard, let id):
             forgetFailure(of: shard)
+            noteSuccess(of: id, now: now)
             accept(id)
         case .discard(let id): discard(id, now: now)
         case .gaveUp(let failure, let outcome): giveUp(failure, outcome)
@@ -220,6 +228,8 @@ extension RootMachine {
             failed.facts = facts
             failed.body = id
         } else {
+            failed.facts.milliseconds = Int((now - attempt.startedAt).milliseconds)
+            if storesDetails { failed.facts.timing = AttemptTiming(startedAt: Int(wallTime(attempt.startedAt))) }
             effects.append(.dropBody(id))
         }
         guard attempt.stage != .queued else { return }
@@ -250,6 +260,8 @@ extension RootMachine {
     }
 
     private mutating func deliver(_ shard: FinishedShard) {
-        effects.append(DirectShards.numbers.contains(shard.head.shard) ? .answer(shard) : .commit(shard))
+        guard DirectShards.numbers.contains(shard.head.shard) else { return effects.append(.commit(shard)) }
+        effects.append(
+            .answer(FinishedShard(head: shard.head.withoutDetails, body: shard.body, outcome: shard.outcome)))
     }
 }

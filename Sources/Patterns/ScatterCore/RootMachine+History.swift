@@ -1,6 +1,9 @@
 // The root's notes for the job's ``AttemptHistory``. An attempt is noted once it is slow, and so is every later attempt of
 // its shard, so that the next root knows their numbers. The root samples the logs of these attempts, because a leaf that
 // is lost sends none.
+//
+// An attempt that kills its node at once may take the root with it before any note. So some attempts are *watched*: their
+// leaves run them only once their starts are committed.
 import Model
 import ScatterJobs
 
@@ -18,10 +21,16 @@ struct AttemptNotes {
     /// The unfinished shards that have had a slow attempt.
     fileprivate var slowShards: Set<Int> = []
     fileprivate var unsent: [SlowAttempt] = []
+    /// The watched attempts whose starts are among the unsent notes.
+    fileprivate var held: [AttemptID] = []
+    /// How many more attempts are watched without a reason of their own.
+    fileprivate var precautions: Int
     fileprivate var nextRound: MonotonicTime = .zero
     fileprivate var nextSample: MonotonicTime = .zero
 
     init(_ job: ScatterJob, isReplicated: Bool) {
+        // If two roots have ended, a shard may have killed them. It would be among the first unfinished ones.
+        precautions = job.epoch - job.history.epochBeforeRun > 2 ? 64 : 0
         run = isReplicated && job.createdAtLevel >= FeatureLevel.attemptHistory ? job.run : nil
         for attempt in job.history.attempts where attempt.run == job.run && !job.isSettled(attempt.shard) {
             slowShards.insert(attempt.shard)
@@ -41,7 +50,7 @@ extension RootMachine {
     private static let roundInterval: TimeSpan = .seconds(1)
     private static let sampleInterval: TimeSpan = .seconds(2)
 
-    private func wallTime(_ time: MonotonicTime) -> UInt64 {
+    func wallTime(_ time: MonotonicTime) -> UInt64 {
         UInt64(clamping: settings.wallOffset + (time - .zero).milliseconds)
     }
 
@@ -77,15 +86,54 @@ extension RootMachine {
             let key = noteID(of: attempt)
         else { return }
         for earlier in notes.openIDs(of: key.shard) where earlier.number < key.number && !isHedge && !isHeld(earlier) {
-            close(
-                earlier, as: .lost, "it was stopped or lost while the job had another root", startsOver: true, now: now)
+            let known: String = notes.open[earlier]?.attempt.error ?? ""
+            let why: String = known.isEmpty ? "it was lost together with the job's root" : known
+            close(earlier, as: .lost, why, startsOver: true, now: now)
         }
         if notes.open[key] == nil { open(attempt, as: key, now: now) }
+    }
+
+    /// Call this when the leaf has been sent the attempt's order.
+    mutating func watchIfNeeded(_ grant: ShardGrant, at: Int) {
+        guard grant.crowdLimit != nil || notes.precautions > 0, plan.options.separates, links[at].peer.sendsAhead,
+            ScatterPods.isLeaf(links[at].pod, of: jobID),
+            grant.crowdLimit != nil || !DirectShards.numbers.contains(grant.shard)
+        else { return }
+        if grant.crowdLimit == nil { notes.precautions -= 1 }
+        attempts[grant.attempt]?.isWatched = true
+        send(.watch(grant.attempt, crowdLimit: grant.crowdLimit), to: links[at].id)
+    }
+
+    /// Call this when a leaf reports that an attempt has reached its turn. It does so for an adopted attempt only if an
+    /// earlier root has watched that, and has not let it proceed.
+    mutating func recordStart(of id: AttemptID, at leaf: LeafID, now: MonotonicTime) {
+        guard attempts[id].map({ $0.isWatched || $0.isAdopted }) == true, let attempt = attempts[id],
+            attempt.leaf == leaf
+        else { return }
+        attempts[id]?.isWatched = true
+        guard let key = noteID(of: attempt) else { return send(.proceed(id), to: leaf) }
+        if notes.open[key] == nil { open(attempt, as: key, now: now) }
+        notes.held.append(id)
+    }
+
+    public mutating func startsRecorded(_ ids: [AttemptID]) {
+        for id in ids { if let leaf = attempts[id]?.leaf, position(of: leaf) != nil { send(.proceed(id), to: leaf) } }
+    }
+
+    /// The next attempt on the node may kill this root before the result is committed, and this one must not be blamed.
+    mutating func noteSuccess(of id: AttemptID, now: MonotonicTime) {
+        guard attempts[id]?.isWatched == true, let key = attempts[id].flatMap(noteID), let known = notes.open[key]
+        else { return }
+        notes.unsent.append(excused(known.attempt, "its root was lost before it had stored the result", now: now))
     }
 
     /// Call this after an attempt without a result has been removed.
     mutating func noteEnd(of attempt: Attempt, now: MonotonicTime) {
         guard attempt.stage != .queued, let key = noteID(of: attempt) else { return }
+        // The next root must know a crowd limit, however quick the attempt was.
+        if notes.open[key] == nil, plan.crowdLimit(of: key.shard) != nil, attempt.cancellation == nil, !isHeld(key) {
+            open(attempt, as: key, now: now)
+        }
         var outcome: AttemptOutcome?
         if case .reported(let reported, let facts) = attempt.stage, reported.verdict != .done {
             outcome = reported
@@ -103,7 +151,8 @@ extension RootMachine {
             case (.jobOver?, _): (.cancelled, plan.deadlinePassed ? "the job's deadline passed" : "cancelled")
             case (nil, .cancelled?): (.lost, "its leaf was stopped")
             case (nil, let outcome?): (.failed, outcome.text)
-            case (nil, nil): (.lost, "its leaf was stopped or lost")
+            case (nil, nil):
+                (.lost, attempt.isStopped ? "its leaf was told to stop, as in a drain" : "its leaf was lost")
             }
         let isOver: Bool = plan.shards[key.shard].state.isFinal
         notes.open[key]?.attempt.endsShard = isOver && outcome != nil && (state == .failed || state == .timedOut)
@@ -134,17 +183,25 @@ extension RootMachine {
         }
     }
 
-    /// The root is about to exit, so the logs of the running attempts would be lost.
+    /// The root was told to exit. The logs of the running attempts would be lost, and their leaves may be stopping too.
     public mutating func saveLogs(now: MonotonicTime) {
-        let running: [SlowAttempt] = notes.open.values.map { aged($0.attempt, now: now) }
+        let running: [SlowAttempt] = notes.open.values.map {
+            excused($0.attempt, "it was stopped together with the job's root, as in a drain", now: now)
+        }
         notes.unsent += running.sorted { ($0.shard, $0.number) < ($1.shard, $1.number) }
         sendNotes()
     }
 
     mutating func sendNotes() {
-        guard !notes.unsent.isEmpty else { return }
-        effects.append(.noteAttempts(notes.unsent))
-        notes.unsent = []
+        if !notes.unsent.isEmpty { effects.append(.noteAttempts(exchange(&notes.unsent, with: []))) }
+        if !notes.held.isEmpty { effects.append(.awaitNotes(exchange(&notes.held, with: []))) }
+    }
+
+    /// - Parameter why: the cause of the attempt's end, if the next root does not find it.
+    private func excused(_ attempt: SlowAttempt, _ why: String, now: MonotonicTime) -> SlowAttempt {
+        var note: SlowAttempt = aged(attempt, now: now)
+        (note.isExcused, note.error) = (true, why)
+        return note
     }
 
     private func isHeld(_ key: SlowAttempt.ID) -> Bool {
@@ -158,7 +215,8 @@ extension RootMachine {
     }
 
     private mutating func open(_ attempt: Attempt, as key: SlowAttempt.ID, now: MonotonicTime) {
-        let slow = SlowAttempt(key, node: attempt.node, startedAt: wallTime(attempt.startedAt))
+        var slow = SlowAttempt(key, node: attempt.node, startedAt: wallTime(attempt.startedAt))
+        slow.tally = plan.tally(of: key.shard)
         notes.open[key] = AttemptNotes.Open(attempt: slow)
         notes.slowShards.insert(key.shard)
         notes.unsent.append(aged(slow, now: now))
@@ -170,7 +228,19 @@ extension RootMachine {
         guard let known = notes.open.removeValue(forKey: key) else { return }
         var ended: SlowAttempt = aged(known.attempt, now: now)
         (ended.state, ended.error, ended.startsOver) = (state, error, startsOver)
+        ended.tally = plan.tally(of: key.shard)
         notes.unsent.append(ended)
+    }
+}
+
+extension Inspection.Request {
+    public var isForHistory: Bool { serial == RootMachine.samplingSerial }
+
+    /// What a leaf answers unasked when its stopped command has ended.
+    public static var lastSample: Inspection.Request {
+        var request = Inspection.Request()
+        (request.serial, request.tailBytes) = (RootMachine.samplingSerial, SlowAttempt.logBytes)
+        return request
     }
 }
 

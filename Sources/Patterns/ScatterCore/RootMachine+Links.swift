@@ -31,6 +31,7 @@ extension RootMachine {
         case .started(let attempt):
             links[at].blocked = nil
             started(attempt, at: at, now: now)
+            recordStart(of: attempt, at: leaf, now: now)
         case .returned(let attempts):
             links[at].withheldAsks = 0
             links[at].unsent.subtract(attempts)
@@ -40,6 +41,7 @@ extension RootMachine {
         case .redialling: lose(leaf, isSilent: true, now: now)
         case .leaving:
             links[at].withheldAsks = 0
+            for attempt in plan.attempts where attempt.leaf == leaf { attempts[attempt.id]?.isStopped = true }
             review(now: now)
             plan.leaving(leaf, now: now)
         case .offer(let attempt, let shard, let number):
@@ -151,13 +153,16 @@ extension RootMachine {
     private mutating func lose(_ leaf: LeafID, isSilent: Bool, now: MonotonicTime) {
         guard let at = position(of: leaf) else { return }
         // The leaf may have started its next shard, and its `started` message may have been lost.
-        if let next = plan.nextQueued(at: leaf), links[at].mayRun(next) { started(next, at: at, now: now) }
+        if let next = plan.nextQueued(at: leaf), links[at].mayRun(next), attempts[next]?.isWatched != true {
+            started(next, at: at, now: now)
+        }
         let link: RootLink = links.remove(at: at)
         effects.append(.close(leaf))
         review(now: now)
         // In a job that is not replicated, the leaf stops its shard when it loses the connection.
         silent.disconnected(
-            leaf, pod: link.pod, node: link.node, isSilent: isSilent && link.peer.isReplicated, mayRun: link.mayRun,
+            leaf, pod: link.pod, node: link.node, isSilent: isSilent && link.peer.isReplicated,
+            isOverdue: outages.isOverdue(link.pod), mayRun: link.mayRun,
             machine: &plan, now: now)
         beginOutage(of: link, isSilent: isSilent && link.peer.isReplicated, now: now)
     }

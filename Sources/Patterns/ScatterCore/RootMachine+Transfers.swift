@@ -43,6 +43,7 @@ extension RootMachine {
                 time: grant.deadline.map { max($0 - now, .milliseconds(1)) },
                 inputBytes: input.bytes + input.headerBytes)
             send(.shard(shard), to: leaf)
+            watchIfNeeded(grant, at: at)
             byReference = !isDirect && links[at].peer.isReplicated && input.bytes >= settings.largeShardBytes
         }
         links[at].transfer = .sending(attempt)

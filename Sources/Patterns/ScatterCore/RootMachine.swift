@@ -49,6 +49,7 @@ public struct RootMachine {
     let jobID: String
     let spec: ScatterGatherSpec
     let stopWait: TimeSpan
+    let storesDetails: Bool
     let grid: Grid?
     let epoch: Int
     private let opensAt: MonotonicTime
@@ -90,6 +91,7 @@ public struct RootMachine {
         jobID = job.id
         spec = job.spec
         stopWait = job.stopWait
+        storesDetails = settings.isReplicated && job.createdAtLevel >= FeatureLevel.resultDetails
         grid = job.spec.grid.isEmpty ? nil : try? Grid(job.spec.grid)
         opensAt = now + (epoch - job.run > 1 ? RootMachine.adoptionTime : .zero)
         hasFiles = job.isOpen
@@ -129,6 +131,7 @@ public struct RootMachine {
             status.waiting = "node \(unfit.node) gets no new shards for three minutes, because \(unfit.reason)"
         }
         if status.waiting.isEmpty { status.waiting = plan.awaitedShards(now: now) ?? "" }
+        if status.waiting.isEmpty { status.waiting = plan.awaitedSeparation(now: now) ?? "" }
         if status.waiting.isEmpty, !plan.needsPlaces { status.waiting = plan.awaitedFitNode ?? "" }
         if status.waiting.isEmpty, let reason = plan.awaitedNode(now: now) ?? plan.reservedRetry(now: now) {
             status.waiting = reason

@@ -144,6 +144,8 @@ public enum RootEffect: Equatable, Sendable {
     case record(AttemptEvent)
     /// Commit these for the job's history, in order.
     case noteAttempts([SlowAttempt])
+    /// Answered by ``RootMachine/startsRecorded(_:)`` with these attempts, once all notes so far are committed.
+    case awaitNotes([AttemptID])
     /// Answered by ``RootMachine/describe(_:input:)``, unless the input cannot be read.
     case describeInput(AttemptID, shard: Int)
     /// Answered by ``RootMachine/placementRead(_:now:)``.

@@ -60,8 +60,9 @@ public struct SilentLeaves: Sendable {
     /// A leaf's connection is closed, or has been silent for too long.
     /// - Parameter mayRun: tells whether the leaf may be running the given attempt without a connection. If not, the
     ///   shard is reassigned at once.
+    /// - Parameter isOverdue: whether the leaf has made no progress for its grace period.
     public mutating func disconnected(
-        _ leaf: LeafID, pod: String, node: String, isSilent: Bool, mayRun: (AttemptID) -> Bool,
+        _ leaf: LeafID, pod: String, node: String, isSilent: Bool, isOverdue: Bool = false, mayRun: (AttemptID) -> Bool,
         machine: inout GatherMachine, now: MonotonicTime
     ) {
         let kept: Int?
@@ -69,7 +70,12 @@ public struct SilentLeaves: Sendable {
             let held: (started: [Int], queued: Int?) = machine.holdings(of: leaf)
             kept = held.started.first ?? held.queued
         } else {
-            kept = machine.oldestAttempts(startedBy: now).first { isSilent && $0.leaf == leaf && mayRun($0.id) }?.shard
+            // A closed connection is not enough to fail a shard, because only the root's agent may have ended.
+            kept =
+                machine.oldestAttempts(startedBy: now).first {
+                    $0.leaf == leaf && mayRun($0.id)
+                        && (isSilent || !isOverdue && machine.failsWithLoss($0.shard, at: leaf))
+                }?.shard
         }
         guard let kept else { return machine.lost(leaf, blamesShards: !isSilent, now: now) }
         entries[leaf] = Entry(running: RunningShard(shard: kept, pod: pod, node: node), since: now, isSilent: isSilent)

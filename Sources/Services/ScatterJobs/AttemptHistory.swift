@@ -19,6 +19,10 @@ public struct AttemptHistory: TaggedRecord, Sendable {
     public internal(set) var restarts: Int = 0
     /// The number of ended attempts that the limits have removed.
     public private(set) var omitted: Int = 0
+    /// The job's epoch before the first root of this run.
+    public internal(set) var epochBeforeRun: Int = 0
+    /// When a root's process last failed, on the log's clock.
+    fileprivate var rootFailedAt: UInt64 = 0
 
     public init() {}
     public static var absent: AttemptHistory { AttemptHistory() }
@@ -27,13 +31,15 @@ public struct AttemptHistory: TaggedRecord, Sendable {
         field(1, &attempts)
         field(2, &restarts)
         field(3, &omitted)
+        field(4, &epochBeforeRun)
+        field(5, &rootFailedAt)
     }
 
     public var ended: [SlowAttempt] { attempts.filter { $0.state != .running } }
 
-    /// The highest noted number of each shard in this run.
-    public func numbers(inRun run: Int) -> [Int: Int] {
-        Dictionary(attempts.filter { $0.run == run }.map { ($0.shard, $0.number) }, uniquingKeysWith: max)
+    /// The latest noted attempt of each shard in this run.
+    public func latest(inRun run: Int) -> [Int: SlowAttempt] {
+        Dictionary(attempts.filter { $0.run == run }.map { ($0.shard, $0) }) { $0.number < $1.number ? $1 : $0 }
     }
 
     public var withoutLogs: AttemptHistory {
@@ -85,11 +91,11 @@ public struct AttemptHistory: TaggedRecord, Sendable {
 
     /// Removes what exceeds the limits. Attempts that were merely cancelled go first, because they explain nothing.
     fileprivate mutating func trim(run: Int, isSettled: (Int) -> Bool) {
-        let numbers: [Int: Int] = numbers(inRun: run)
+        let latest: [Int: SlowAttempt] = latest(inRun: run)
         let removable: [Int] = attempts.indices.filter {
             let attempt: SlowAttempt = attempts[$0]
             let isNeeded: Bool =
-                attempt.run == run && attempt.number == numbers[attempt.shard] && !isSettled(attempt.shard)
+                attempt.run == run && attempt.number == latest[attempt.shard]?.number && !isSettled(attempt.shard)
             return attempt.state != .running && !isNeeded
         }
         var removed: Set<Int> = []
@@ -138,6 +144,19 @@ extension ScatterJob {
         guard changed != history else { return .unchanged }
         history = changed
         return .done
+    }
+
+    /// Counts a root whose process has failed. Shards outlive their roots, so failures far apart during long shards do
+    /// not add up.
+    mutating func countRootFailure(now: UInt64) {
+        if createdAtLevel >= FeatureLevel.attemptHistory {
+            let isRare: Bool = now >= history.rootFailedAt + ScatterJobMachine.rootFailureGap
+            if isRare, history.attempts.contains(where: { $0.state == .running && !isSettled($0.shard) }) {
+                rootFailures = 0
+            }
+            history.rootFailedAt = now
+        }
+        rootFailures += 1
     }
 
     /// Call this when results have been committed.

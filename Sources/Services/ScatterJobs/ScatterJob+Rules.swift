@@ -47,7 +47,7 @@ extension ScatterJob {
             return acknowledge(position, isWhole: true, isSkim: true, run: run, now: now, level: level)
         case .rootFailed(let reason):
             guard !state.isTerminal else { return .unchanged }
-            rootFailures += 1
+            countRootFailure(now: now)
             guard rootFailures >= ScatterJobMachine.rootFailureLimit else { return .done }
             return finish(JobEnd(.failed, because: "the root pod failed: \(reason)"), now: now)
         case .nodeEnded(let node):
@@ -226,6 +226,7 @@ extension ScatterJob {
         // A root of the previous run may still be alive. Only the root with the current epoch may commit, so raise the
         // epoch.
         epoch += 1
+        if createdAtLevel >= FeatureLevel.separation { history.epochBeforeRun = epoch }
         derive()
         return .done
     }

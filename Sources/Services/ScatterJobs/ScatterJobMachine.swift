@@ -13,6 +13,8 @@ public struct ScatterJobMachine: Sendable {
     /// A job whose input is incomplete is cancelled when its client has been silent for this long.
     public static let clientTimeout = TimeSpan.seconds(60)
     static let rootFailureLimit = 5
+    /// Failures of roots that are this many milliseconds apart are no crash loop.
+    static let rootFailureGap: UInt64 = 600_000
     /// How many of a snapshot's newest jobs count as changed, besides the running ones. Each costs an event.
     private static let announcedJobs: Int = 200
 

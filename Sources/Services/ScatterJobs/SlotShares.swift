@@ -2,6 +2,9 @@
 // submitter of jobs) that holds the fewest slots goes first, and in a tie the one whose last turn is longest ago.
 // Within a credential, the job with the fewest slots goes first, and then the leaf that has waited longest. So a new
 // job gets its share within one shard's time, and no job starves.
+//
+// A shard that may exhaust its node has a *crowd limit*: the most shards of any jobs that the node runs meanwhile. The
+// leaves of jobs with `--parallel` need no slots, so they are recruited to take turns when such a shard appears.
 import Model
 
 public struct SlotShares: Sendable {
@@ -19,6 +22,10 @@ public struct SlotShares: Sendable {
         /// failed to fit.
         var grant: UInt64 = 0
         var blockedSince: UInt64?
+        /// The crowd limit of the slot that the leaf wants or holds.
+        var crowdLimit: Int?
+        /// Whether the leaf runs shards without asking, and would take turns if it were told to.
+        var isRecruitable: Bool = false
     }
 
     /// Before a job loses its last leaves, they run for at least this long, and at least twice as long as their setup
@@ -43,11 +50,30 @@ public struct SlotShares: Sendable {
         leaves[leaf] = Leaf(owner: owner, job: job, slots: slots, joinedAt: now)
     }
 
+    public mutating func join(_ leaf: UInt64, of job: ScatterJob, now: MonotonicTime) {
+        join(leaf, owner: job.owner, job: job.key, slots: job.spec.sharesSlots ? job.spec.slotsPerShard : 0, now: now)
+        leaves[leaf]?.isRecruitable = !job.spec.sharesSlots && job.createdAtLevel >= FeatureLevel.separation
+    }
+
+    public func crowdLimit(of leaf: UInt64) -> Int? { leaves[leaf]?.crowdLimit }
+
+    /// Returns the leaves that must be told to take turns. Each counts as running a shard until it releases its slot.
+    /// Call this before ``grant(now:)``.
+    public mutating func recruit() -> [UInt64] {
+        guard (waiting + holding).contains(where: { leaves[$0]?.crowdLimit != nil }) else { return [] }
+        let recruits: [UInt64] = leaves.filter(\.value.isRecruitable).keys.sorted()
+        for leaf in recruits { leaves[leaf]?.isRecruitable = false }
+        holding += recruits
+        return recruits
+    }
+
     public mutating func isReady(_ leaf: UInt64, now: MonotonicTime) { leaves[leaf]?.readyAt = now }
 
     /// Queues the leaf's request for a slot, and releases any slot that the leaf holds.
-    public mutating func want(_ leaf: UInt64) {
+    public mutating func want(_ leaf: UInt64, crowdLimit: Int? = nil) {
         release(leaf)
+        leaves[leaf]?.crowdLimit = crowdLimit
+        leaves[leaf]?.isRecruitable = false
         if leaves[leaf] != nil { waiting.append(leaf) }
     }
 
@@ -74,13 +100,13 @@ public struct SlotShares: Sendable {
             byJob[leaf.job, default: 0] += leaf.slots
             held += leaf.slots
         }
-        guard held < slots || holding.isEmpty else { return nil }
+        guard held < max(slots, 1) || waiting.contains(where: { leaves[$0]?.slots == 0 }) else { return nil }
         let ranked: [(id: UInt64, leaf: Leaf, rank: (Int, Int, Int))] = waiting.compactMap { id in
             leaves[id].map {
                 (id, $0, (byOwner[$0.owner] ?? 0, turns.firstIndex(of: $0.owner) ?? -1, byJob[$0.job] ?? 0))
             }
         }
-        guard let id = firstToRun(of: ranked.sorted { $0.rank < $1.rank }.map(\.id), held: held), let leaf = leaves[id]
+        guard let id = firstToRun(of: ranked.sorted { $0.rank < $1.rank }.map(\.id)), let leaf = leaves[id]
         else { return nil }
         release(id)
         holding.append(id)
@@ -95,17 +121,25 @@ public struct SlotShares: Sendable {
     /// Chooses the next leaf, with backfilling. If a request for many slots does not fit, smaller requests may overtake
     /// it. They may do so only while the shards that were running when it first had to wait would still block it on
     /// their own. So the large request waits for those shards, and for at most one more shard in each slot.
-    private mutating func firstToRun(of queue: [UInt64], held: Int) -> UInt64? {
+    private mutating func firstToRun(of queue: [UInt64]) -> UInt64? {
         let holders: [Leaf] = holding.compactMap { leaves[$0] }
+        var areSlotsReserved: Bool = false
         for id in queue {
-            guard let leaf = leaves[id] else { continue }
-            if holders.isEmpty || held + leaf.slots <= slots { return id }
+            guard let leaf = leaves[id], leaf.slots == 0 || !areSlotsReserved else { continue }
+            if fits(leaf, among: holders) { return id }
             let since: UInt64 = leaf.blockedSince ?? grants
             leaves[id]?.blockedSince = since
-            let heldBefore: Int = holders.reduce(0) { $0 + ($1.grant <= since ? $1.slots : 0) }
-            guard heldBefore > 0, heldBefore + leaf.slots > slots else { return nil }
+            guard fits(leaf, among: holders.filter { $0.grant <= since }) else { continue }
+            if leaf.crowdLimit != nil { return nil }
+            areSlotsReserved = true
         }
         return nil
+    }
+
+    private func fits(_ leaf: Leaf, among holders: [Leaf]) -> Bool {
+        let held: Int = holders.reduce(0) { $0 + $1.slots }
+        let crowdLimit: Int = holders.reduce(leaf.crowdLimit ?? .max) { min($0, $1.crowdLimit ?? .max) }
+        return (leaf.slots == 0 || held == 0 || held + leaf.slots <= slots) && holders.count < crowdLimit
     }
 
     /// Removes and returns leaves of the jobs that have more than ``limits`` allows. Only leaves that hold no slot are

@@ -46,6 +46,11 @@ public struct SlowAttempt: TaggedRecord, Sendable {
     public internal(set) var restart: Int = 0
     /// When ``milliseconds`` was stored, on the log's clock.
     var notedAt: UInt64 = 0
+    /// What counts against the shard: before this attempt while it runs, and afterwards with it.
+    public var tally: ShardTally = .absent
+    /// Whether it counts for nothing if the next root does not find this attempt, because it has succeeded, or its root
+    /// was told to stop.
+    public var isExcused: Bool = false
 
     public init(_ id: ID, node: String, startedAt: UInt64) {
         (run, shard, number) = (id.run, id.shard, id.number)
@@ -70,6 +75,8 @@ public struct SlowAttempt: TaggedRecord, Sendable {
         field(12, &restart)
         field(13, &notedAt)
         field(14, &endsShard)
+        field(15, &tally)
+        field(16, &isExcused)
     }
 
     public var id: ID { ID(run: run, shard: shard, number: number) }
@@ -91,7 +98,9 @@ public struct SlowAttempt: TaggedRecord, Sendable {
     public var startText: String { LogTime.seconds(milliseconds: startedAt) }
 
     /// Such as `42s`, `3m20s` or `11h5m`.
-    public var durationText: String {
+    public var durationText: String { SlowAttempt.text(milliseconds: milliseconds) }
+
+    public static func text(milliseconds: UInt64) -> String {
         let seconds: UInt64 = (milliseconds + 500) / 1_000
         if seconds < 60 { return "\(seconds)s" }
         return seconds < 3_600 ? "\(seconds / 60)m\(seconds % 60)s" : "\(seconds / 3_600)h\(seconds / 60 % 60)m"

@@ -86,6 +86,30 @@ private final class Sweep {
         #expect(sweep.pass(seconds: 5) == 0 && sweep.job.history == .absent)
     }
 
+    @Test(arguments: [(60, true), (700, false)])
+    func `failed roots end a job only if they follow each other closely`(gap: Int, fails: Bool) throws {
+        let sweep = Sweep()
+        _ = try sweep.start()
+        for _ in 0..<6 where !sweep.job.state.isTerminal {
+            sweep.pass(seconds: gap)
+            sweep.send(.rootFailed("crash"))
+        }
+        #expect(sweep.job.state.isTerminal == fails)
+    }
+
+    @Test func `a new root continues the count of late failures`() throws {
+        let sweep = Sweep()
+        for _ in 0..<4 {
+            #expect(sweep.bench.commits.isEmpty)
+            sweep.replaceRoot()
+            let order = try sweep.start()
+            sweep.pass(seconds: 100)
+            sweep.fail(order)
+            sweep.pass(seconds: 0)
+        }
+        #expect(sweep.bench.commits.map(\.head.state) == [.failed])
+    }
+
     @Test func `a job of an earlier level gets no notes`() throws {
         let sweep = Sweep(level: 6)
         _ = try sweep.start()
@@ -153,7 +177,8 @@ private final class Sweep {
             sweep.send(.noteAttempts(epoch: sweep.job.epoch, notes))
         }
         let history = sweep.job.history
-        #expect(history.numbers(inRun: 0) == Dictionary(uniqueKeysWithValues: (0..<150).map { ($0, 8) }))
+        #expect(
+            history.latest(inRun: 0).mapValues(\.number) == Dictionary(uniqueKeysWithValues: (0..<150).map { ($0, 8) }))
         #expect(history.attempts.count == 250 && history.omitted == 950)
         #expect(history.attempts.filter { $0.shard == 0 }.map(\.number) == [1, 5, 6, 7, 8])
         #expect(history.attempts.reduce(0) { $0 + $1.standardError.utf8.count } == 64 << 10)

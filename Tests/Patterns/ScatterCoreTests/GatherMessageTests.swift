@@ -31,6 +31,8 @@ import Wire
         .shard(ShardOrder(attempt: AttemptID(1), shard: 2, total: 9, number: 3, time: nil, inputBytes: 5)),
         .shardInput(AttemptID(6), [7]), .shardInputEnd(AttemptID(8)), .cancel(AttemptID(9), grace: .milliseconds(40)),
         .started(AttemptID(2)), .recall, .returned([AttemptID(3), AttemptID(5)]), .leaving, .redialling,
+        .watch(AttemptID(2), crowdLimit: nil), .watch(AttemptID(2), crowdLimit: 8), .proceed(AttemptID(2)),
+        .ended(AttemptID(2), .crowdedOut(crowdLimit: 4)),
         .onNode(blob.holders[0]),
         .stop, .inputWanted(AttemptID(1), shard: 2), .storedOutput(AttemptID(3), [blob, blob]),
         .storedInput(AttemptID(4), [BlobPart(blob, offset: 5, count: 6)]),

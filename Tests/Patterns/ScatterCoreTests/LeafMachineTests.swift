@@ -132,6 +132,49 @@ private final class Leaf {
 }
 
 @Suite struct LeafMachineTests {
+    // MARK: - Watched shards
+
+    @Test(arguments: [true, false]) func aWatchedShardWaitsForItsOwnGrantAndForTheRoot(sharesSlots: Bool) {
+        let leaf = Leaf.ready(sharesSlots: sharesSlots)
+        if !sharesSlots { leaf.slots(.connected) }
+        let attempt = AttemptID(7)
+        #expect(
+            leaf.receive(leaf.order(7), .watch(attempt, crowdLimit: 2), .shardInputEnd(attempt)) == [
+                "wantApart(crowdLimit: 2)"
+            ])
+        #expect(leaf.slots(.granted).isEmpty)
+        #expect(leaf.slots(.grantedApart) == ["started 7"])
+        leaf.wait(500)
+        #expect(leaf.beat() == ["alive"])
+        #expect(leaf.receive(.proceed(attempt)) == ["run 7"])
+        #expect(leaf.end().contains("release"))
+    }
+
+    @Test func aHeldShardAsksTheNextRoot() {
+        let leaf = Leaf.ready()
+        leaf.receive(leaf.order(7), .watch(AttemptID(7), crowdLimit: nil), .shardInputEnd(AttemptID(7)))
+        #expect(leaf.change { $0.disconnected() }.isEmpty)
+        #expect(leaf.connect(epoch: 2) == ["offer 7"])
+        #expect(leaf.receive(.adopted(AttemptID(7), as: AttemptID(8))) == ["started 8"])
+        #expect(leaf.receive(.proceed(AttemptID(8))) == ["run 7"])
+    }
+
+    @Test func aCancelledShardWithdrawsItsCrowdLimit() {
+        let leaf = Leaf.ready(sharesSlots: true)
+        let attempt = AttemptID(7)
+        leaf.receive(leaf.order(7), .watch(attempt, crowdLimit: 1), .shardInputEnd(attempt))
+        #expect(leaf.receive(.cancel(attempt, grace: .zero)).contains("release"))
+    }
+
+    @Test func aRecruitedLeafKeepsItsShardAndAsksForTheNext() {
+        let leaf = Leaf.ready()
+        leaf.slots(.connected)
+        leaf.give(0)
+        #expect(leaf.slots(.takeTurns).isEmpty)
+        #expect(leaf.end().contains("release"))
+        #expect(leaf.give(1) == ["want"])
+    }
+
     // MARK: - Asking ahead
 
     @Test func aLeafAsksAheadOnceAShardHasSucceeded() {

@@ -18,6 +18,25 @@ import Testing
         #expect(shares.dismiss(now: .zero) == [1] && shares.grant(now: .zero) == nil)
     }
 
+    @Test func aCrowdLimitHoldsForAllJobsAlsoThoseWithoutSlots() {
+        var shares = SlotShares()
+        shares.slots = 8
+        var fixed = ScatterJob(id: "j", spec: ScatterGatherSpec(name: "j", leaf: "true", sharder: .arguments))
+        fixed.createdAtLevel = FeatureLevel.separation
+        shares.join(1, of: fixed, now: .zero)
+        for leaf: UInt64 in [2, 3] { shares.join(leaf, owner: "", job: leaf, slots: 1, now: .zero) }
+        shares.want(2)
+        #expect(shares.recruit().isEmpty && shares.grant(now: .zero) == 2)
+        shares.want(3, crowdLimit: 1)
+        #expect(shares.recruit() == [1] && shares.grant(now: .zero) == nil)
+        shares.release(2)
+        #expect(shares.grant(now: .zero) == nil)
+        for leaf: UInt64 in [1, 2] { shares.want(leaf) }
+        #expect(shares.grant(now: .zero) == 3 && shares.grant(now: .zero) == nil)
+        shares.release(3)
+        #expect(shares.grant(now: .zero) == 1 && shares.grant(now: .zero) == 2)
+    }
+
     private func time(_ seconds: Int64) -> MonotonicTime { .zero + .seconds(seconds) }
 
     @Test func aSecondJobGetsTheNextFreeSlot() {

@@ -13,7 +13,7 @@ final class CommandRunner: ShardRunner {
     var hasRoom: Bool { current == nil }
     var isIdle: Bool { current == nil }
     var running: RunningCommand? {
-        guard let current, let process, let errors = process.errors?.tail else { return nil }
+        guard let current, let process, let errors = process.errors?.tail ?? lastErrors else { return nil }
         return RunningCommand(task: current, began: process.began, output: process.output, errors: errors)
     }
 
@@ -25,6 +25,8 @@ final class CommandRunner: ShardRunner {
     private let grid: Grid?
     private var current: ShardTask?
     private var process: CommandProcess?
+    /// The standard error of the command that ``stop(then:)`` has ended.
+    private var lastErrors: OutputTail?
     private var bundle: PlacedBundle?
     /// The job's data, if its shards are lists of references.
     private let references: JobHandle?
@@ -88,7 +90,11 @@ final class CommandRunner: ShardRunner {
         onEnd = nil
         onGiveUp = nil
         guard let process, process.end == nil else { return then() }
-        process.onEnd = { _ in then() }
+        process.onEnd = { [weak self] end in
+            self?.lastErrors = OutputTail(limit: AttemptFacts.errorLimit)
+            end.standardError.withUnsafeBytes { self?.lastErrors?.append($0) }
+            then()
+        }
         process.stop(as: .cancelled, wait: stopWait)
     }
 
@@ -183,6 +189,7 @@ final class CommandRunner: ShardRunner {
         }
         var result = ShardTask.Result(end.outcome)
         result.facts = end.facts
+        result.timing = end.timing
         result.standardError = end.standardError
         result.output = end.output
         result.files = end.files

@@ -19,7 +19,7 @@ extension ShardTask.Result {
     /// - Parameter keepsAll: whether the result includes the output and the files, or only the standard error.
     init(failed end: CommandProcess.End, keepsAll: Bool, scratch: String) {
         self.init(end.outcome)
-        (facts, standardError) = (end.facts, end.standardError)
+        (facts, timing, standardError) = (end.facts, end.timing, end.standardError)
         facts.outputBytes = 0
         facts.fileBytes = 0
         guard keepsAll else { return }

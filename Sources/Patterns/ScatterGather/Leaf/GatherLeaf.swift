@@ -141,7 +141,10 @@ public final class GatherLeaf: SuppliedContainer {
             runner?.cancel(task, grace: grace)
         case .stopProgram:
             guard let runner else { return machine.programStopped() }
-            runner.stop { [self] in change { $0.programStopped() } }
+            runner.stop { [self] in
+                if job.createdAtLevel >= FeatureLevel.attemptHistory { carryOut(.answer(.lastSample)) }
+                change { $0.programStopped() }
+            }
         case .advance: machine.advance(conditions, now: loop.now)
         case .awaitEndOfTurn: loop.beforeWaiting { [self] in change { $0.turnEnded() } }
         case .wake(let time): alarm.start(at: time) { [weak self] in self?.change { $0.woke() } }
@@ -304,6 +307,7 @@ public final class GatherLeaf: SuppliedContainer {
 
     private func record(_ result: ShardTask.Result, of task: ShardTask) {
         task.result = result
+        if job.createdAtLevel >= FeatureLevel.resultDetails { task.result?.facts.timing = result.timing }
         machine.ran(
             task.id, result.outcome, bytes: result.facts.bodyBytes, isConfirmed: result.isConfirmed, now: loop.now)
         carryOut()

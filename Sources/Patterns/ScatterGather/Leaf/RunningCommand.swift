@@ -12,7 +12,10 @@ struct RunningCommand {
 
     /// - Parameter request: the inspection request. Its `seen` list must contain only attempts on this node.
     func activity(for request: Inspection.Request, now: MonotonicTime) -> ShardActivity? {
-        guard !task.isDropped, request.shard ?? task.order.shard == task.order.shard else { return nil }
+        // The history also wants what a command prints while it saves its work.
+        guard !task.isDropped || request.isForHistory, request.shard ?? task.order.shard == task.order.shard else {
+            return nil
+        }
         var activity = ShardActivity(shard: task.order.shard, attempt: task.order.number, node: "")
         let seen: ShardActivity =
             request.seen.first { $0.shard == activity.shard && $0.attempt == activity.attempt } ?? .absent

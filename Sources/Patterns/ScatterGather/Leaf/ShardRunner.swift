@@ -7,6 +7,8 @@ final class ShardTask {
     struct Result {
         var outcome: AttemptOutcome
         var facts = AttemptFacts()
+        /// Becomes part of ``facts`` if the job's root and readers can take it.
+        var timing: AttemptTiming?
         /// The standard error, the output, and an archive of the output files.
         var standardError: [UInt8] = []
         var output: ResultBuffer?

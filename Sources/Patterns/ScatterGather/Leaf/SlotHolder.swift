@@ -29,21 +29,31 @@ final class SlotHolder {
         self.stream = stream
         stream.start(
             onBytes: { [weak self] bytes in
-                for byte in bytes { self?.onEvent?(byte == SlotMessage.dismissed.rawValue ? .dismissed : .granted) }
+                for byte in bytes { self?.onEvent?(SlotHolder.event(byte)) }
             }, onEnd: isLost.signal, onClose: { _ in isLost.signal() })
         onEvent?(.connected)
         await isLost.wait()
         self.stream = nil
     }
 
+    private static func event(_ byte: UInt8) -> SlotEvent {
+        switch SlotMessage(rawValue: byte) {
+        case .dismissed: .dismissed
+        case .takeTurns: .takeTurns
+        case .grantedApart: .grantedApart
+        case .granted, .want, .release, .ready, nil: .granted
+        }
+    }
+
     func send(_ request: SlotRequest) {
-        let message: SlotMessage =
+        let byte: UInt8 =
             switch request {
-            case .ready: .ready
-            case .want: .want
-            case .release: .release
+            case .ready: SlotMessage.ready.rawValue
+            case .want: SlotMessage.want.rawValue
+            case .wantApart(let limit): SlotMessage.wantApart(crowdLimit: limit)
+            case .release: SlotMessage.release.rawValue
             }
-        stream?.write([message.rawValue])
+        stream?.write([byte])
     }
 
     func close() {

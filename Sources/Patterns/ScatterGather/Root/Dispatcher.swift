@@ -1,7 +1,6 @@
 // Drives ``RootMachine``: passes it the messages of leaves and the time, and carries out its effects. It keeps the bodies
 // of results until the machine hands them to the ``ResultWriter`` or the ``DirectBroker``.
 import EventLoop
-import Glibc
 import Model
 import PatternKit
 import ScatterClient
@@ -46,9 +45,7 @@ final class Dispatcher {
             node: options.node, isReplicated: legacy == nil, isPlacedByLeader: options.isPlacedByLeader,
             leafSilence: options.leafSilence, resultLimit: (ResultWriter.resultLimit, ResultWriter.blobLimit),
             largeShardBytes: UInt64(InputReader.largeShardBytes))
-        var clock = timespec()
-        clock_gettime(CLOCK_REALTIME, &clock)
-        let wallTime: Int64 = Int64(clock.tv_sec) * 1_000 + Int64(clock.tv_nsec) / 1_000_000
+        let wallTime: Int64 = Int64(AttemptTiming.wallClock)
         settings.wallOffset = wallTime - (loop.now - .zero).milliseconds
         var job: ScatterJob = handle.job
         job.history = earlier
@@ -189,6 +186,8 @@ final class Dispatcher {
         case .reportStatus: writer.tellStatusSoon()
         case .record(let event): recorder.record.note(event, now: loop.now)
         case .noteAttempts(let notes): history.add(notes)
+        case .awaitNotes(let attempts):
+            history.afterCommit { [weak self] in self?.change { root, _ in root.startsRecorded(attempts) } }
         case .describeInput(let attempt, let shard):
             loop.spawn { [self] in
                 guard let found = try? await find(shard).input else { return }

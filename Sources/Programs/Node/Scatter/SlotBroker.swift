@@ -30,20 +30,25 @@ final class SlotBroker {
         next += 1
         let leaf: UInt64 = next
         streams[leaf] = stream
-        shares.join(leaf, owner: job.owner, job: job.key, slots: job.spec.slotsPerShard, now: loop.now)
+        shares.join(leaf, of: job, now: loop.now)
         stream.onBytes = { [weak self] bytes in
             for byte in bytes {
                 switch SlotMessage(rawValue: byte) {
                 case .want: self?.shares.want(leaf)
                 case .ready: self?.shares.isReady(leaf, now: loop.now)
-                case .release, .granted, .dismissed, nil: self?.shares.release(leaf)
+                case nil where SlotMessage.crowdLimit(wantedBy: byte) != nil:
+                    self?.shares.want(leaf, crowdLimit: SlotMessage.crowdLimit(wantedBy: byte))
+                case .release, .granted, .grantedApart, .takeTurns, .dismissed, nil: self?.shares.release(leaf)
                 }
             }
             self?.grant(now: loop.now)
         }
         stream.onEnd = { [weak self] in self?.forget(leaf, now: loop.now) }
         stream.onClose = { [weak self] _ in self?.forget(leaf, now: loop.now) }
+        recruit()
     }
+
+    private func recruit() { for leaf in shares.recruit() { streams[leaf]?.write([SlotMessage.takeTurns.rawValue]) } }
 
     private func forget(_ leaf: UInt64, now: MonotonicTime) {
         streams.removeValue(forKey: leaf)?.close()
@@ -53,9 +58,10 @@ final class SlotBroker {
 
     private func grant(now: MonotonicTime) {
         for leaf in shares.dismiss(now: now) { streams[leaf]?.write([SlotMessage.dismissed.rawValue]) }
+        recruit()
         while let leaf = shares.grant(now: now) {
             guard let stream = streams[leaf], !stream.isCongested else { return forget(leaf, now: now) }
-            stream.write([SlotMessage.granted.rawValue])
+            stream.write([(shares.crowdLimit(of: leaf) == nil ? SlotMessage.granted : .grantedApart).rawValue])
         }
     }
 
