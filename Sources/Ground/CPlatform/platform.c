@@ -13,6 +13,7 @@
 #include <signal.h>
 #include <string.h>
 #include <sys/ioctl.h>
+#include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/syscall.h>
 #include <sys/uio.h>
@@ -253,6 +254,8 @@ ssize_t coterie_write_durably(int descriptor, const void *bytes, size_t size, in
 }
 
 int coterie_pipe(int *pair) { return pipe2(pair, O_CLOEXEC); }
+
+int coterie_memory_file(const char *name) { return memfd_create(name, MFD_CLOEXEC); }
 
 void coterie_name_thread(unsigned long thread, const char *name) { pthread_setname_np((pthread_t)thread, name); }
 

@@ -1,4 +1,5 @@
 // Helpers for blocking writes to a plain descriptor, without an event loop, and for their errors.
+import CPlatform
 import Glibc
 import Model
 
@@ -53,3 +54,6 @@ package func readChunk(_ descriptor: Int32, at offset: off_t? = nil, limit: Int)
     errno = failure
     return failure == 0 ? bytes : nil
 }
+
+/// Opens a new file that exists only in memory, and that /proc shows as `/memfd:NAME (deleted)`. Returns -1 on failure.
+package func openMemoryFile(named name: String) -> Int32 { coterie_memory_file(name) }

@@ -5,7 +5,8 @@ import Glibc
 import Model
 import Transport
 
-/// Counts the processes that the kernel kills in this process's control group for lack of memory.
+/// Counts the processes that the kernel kills in this process's control group for lack of memory, and reads the node's
+/// ``MemoryShortage`` notices.
 package struct MemoryWatch {
     /// The descriptor of the cgroup file that counts out-of-memory kills; -1 if there is no memory controller.
     private static let events: Int32 = {
@@ -15,11 +16,15 @@ package struct MemoryWatch {
     }()
 
     private let before: Int = MemoryWatch.kills()
+    private let noticesBefore: Int = MemoryShortage.noticeBytes
 
     package init() {}
 
     /// Whether a process was killed since the watch was made.
-    package var hasKilled: Bool { MemoryWatch.kills() > before }
+    package var hasKilled: Bool { MemoryWatch.kills() > before || shortage != nil }
+
+    /// Why the node has killed this process's commands since the watch was made.
+    package var shortage: MemoryShortage? { MemoryShortage(after: noticesBefore) }
 
     /// The files that may hold the kill count, given the text of `/proc/self/cgroup`. Some container runtimes mount the
     /// process's own cgroup as the root of the hierarchy, so the root is tried too.

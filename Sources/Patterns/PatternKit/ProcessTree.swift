@@ -93,6 +93,14 @@ package struct ProcessTree {
         return count > 0 ? String(decoding: bytes.prefix(count), as: UTF8.self) : nil
     }
 
+    /// The living children of each process.
+    package static func children() -> [Int32: [Int32]] {
+        allProcesses().reduce(into: [:]) { $0[$1.parent, default: []].append($1.id) }
+    }
+
+    /// When the process started, in clock ticks since the boot.
+    package static func startTicks(of id: Int32) -> UInt64? { process(id)?.start }
+
     private static func allProcesses() -> [Process] {
         directoryEntries("/proc").compactMap { Int32($0).flatMap(process) }
     }

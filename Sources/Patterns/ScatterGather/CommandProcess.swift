@@ -15,6 +15,7 @@ final class CommandProcess {
         /// space.
         var outcome: AttemptOutcome
         var facts: AttemptFacts
+        var timing: AttemptTiming
         var standardError: [UInt8]
         var output: ResultBuffer
         /// An archive of `$COTERIE_OUT`, once it is collected.
@@ -23,7 +24,7 @@ final class CommandProcess {
         /// Why the setup or the merge has failed, as text that continues "the setup …" or "the merge …".
         var failure: String {
             switch outcome {
-            case .outOfMemory: "ran out of memory"
+            case .outOfMemory, .crowdedOut: "ran out of memory"
             case .notStored, .impossible: "failed: \(outcome.text)"
             default: "ended with \(status)"
             }
@@ -66,6 +67,7 @@ final class CommandProcess {
     private var verdict: AttemptOutcome?
     private var stopping: TreeStop?
     private let mark: String = String(UInt64.random(in: .min ... .max), radix: 16)
+    private let startedAt: Int = AttemptTiming.wallClock
     private let spawned: ContinuousClock.Instant = .now
     /// The directory `$COTERIE_OUT`; nil for a setup, which has none.
     private let results: String?
@@ -188,7 +190,7 @@ final class CommandProcess {
     }
 
     private func store(_ bytes: UnsafeRawBufferPointer) {
-        guard verdict == nil || verdict == .timedOut else { return }
+        guard verdict == nil || verdict == .timedOut || verdict == .cancelled else { return }
         if !isWidened, output.count > 64 << 10, let descriptor = child?.output?.descriptor {
             isWidened = true
             _ = fcntl(descriptor, CommandProcess.setPipeSize, Int32(1 << 20))
@@ -246,6 +248,11 @@ final class CommandProcess {
         } else if killsBackground {
             notices.append(AttemptFacts.killedProcessesNotice)
         }
+        let shortage: MemoryShortage? = memory.shortage
+        if let shortage, verdict == nil {
+            verdict = AttemptOutcome(shortage)
+            notices = [shortage.advice]
+        }
         for notice in notices {
             if standardError.last ?? 10 != 10 { standardError.append(10) }
             standardError += "coterie: \(notice)\n".utf8
@@ -266,8 +273,9 @@ final class CommandProcess {
             Int((loop.now - began).milliseconds), peak.finish(reported: child?.peakMemory ?? 0)
         )
         let end = End(
-            status: status, outcome: verdict ?? AttemptOutcome(status), facts: facts, standardError: standardError,
-            output: output)
+            status: status, outcome: verdict ?? AttemptOutcome(status), facts: facts,
+            timing: AttemptTiming(startedAt: startedAt, cpuMilliseconds: child?.cpuMilliseconds),
+            standardError: standardError, output: output)
         self.end = end
         let report = onEnd
         onEnd = nil
@@ -281,5 +289,24 @@ extension AttemptOutcome {
         case .exited(let code): self = .exited(code)
         case .signaled(let number): self = .signalled(number)
         }
+    }
+}
+
+extension AttemptOutcome {
+    /// The outcome of a command that was killed for lack of memory.
+    /// - Parameter shortage: nil if the kernel has killed it, and not its node.
+    init(_ shortage: MemoryShortage?) {
+        self =
+            shortage?.faultOfNode.map { .notStarted($0) } ?? shortage?.crowdLimit.map { .crowdedOut(crowdLimit: $0) }
+            ?? .outOfMemory
+    }
+}
+
+extension AttemptTiming {
+    /// Milliseconds since 1970.
+    static var wallClock: Int {
+        var clock = timespec()
+        clock_gettime(CLOCK_REALTIME, &clock)
+        return clock.tv_sec * 1_000 + clock.tv_nsec / 1_000_000
     }
 }

@@ -349,6 +349,9 @@ public final class Agent {
         wireFlows()
         wireLeftLogs()
         pods.start()
+        if options.tags[ContainerWorkers.imageTag] != nil {
+            scatter.memoryGuard = MemoryGuardThread(loop: loop, log: agentLog)
+        }
         // Check the streams to the voters regularly, because streams break and voters return.
         streamTimer.start(every: .milliseconds(500)) { [weak self] in
             self?.keepStreams()

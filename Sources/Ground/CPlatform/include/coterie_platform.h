@@ -66,6 +66,9 @@ int coterie_become_subreaper(void);
 /// Creates a pair of connected Unix stream sockets, both close-on-exec, the first one non-blocking.
 int coterie_socket_pair(int *_Nonnull pair);
 
+/// Opens a new file that exists only in memory, with close-on-exec. Returns -1 on failure.
+int coterie_memory_file(const char *_Nonnull name);
+
 /// Sets the name of a thread in the system's tools, at most 15 bytes.
 void coterie_name_thread(unsigned long thread, const char *_Nonnull name);
 

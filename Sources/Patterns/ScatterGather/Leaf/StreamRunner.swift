@@ -173,6 +173,10 @@ final class StreamRunner: ShardRunner {
         (result.facts.outputBytes, result.facts.milliseconds, result.facts.exitCode) = (
             bytes.count, Int(took.milliseconds), 0
         )
+        // The timing of a quick shard would take more room than its result.
+        if took >= .seconds(1) {
+            result.timing = AttemptTiming(startedAt: AttemptTiming.wallClock - Int(took.milliseconds))
+        }
         if sent.isEmpty { result.facts.noteDiscarded(writtenFiles()) }
         awaitAnswer()
         result.isConfirmed = !held.add(task, took: took)
@@ -194,6 +198,7 @@ final class StreamRunner: ShardRunner {
         window = 1
         timer.stop()
         let ranOutOfMemory: Bool = memory.hasKilled
+        let shortage: MemoryShortage? = memory.shortage
         disk?.finish()
         if hasTimedOut || exit.status != .exited(0) { sharedMemory?.removeLeftovers() }
         if let fault = exit.fault, !ranOutOfMemory, disk?.excess == nil { return giveUp(fault) }
@@ -204,10 +209,13 @@ final class StreamRunner: ShardRunner {
             unanswered.count == 1 || hasTimedOut && !unanswered.isEmpty ? unanswered.removeFirst() : nil
         for task in unanswered { suspects.append(task) }
         var outcome: AttemptOutcome =
-            hasTimedOut ? .timedOut : ranOutOfMemory ? .outOfMemory : AttemptOutcome(exit.status)
+            hasTimedOut ? .timedOut : ranOutOfMemory ? AttemptOutcome(shortage) : AttemptOutcome(exit.status)
         if outcome == .exited(0) { outcome = .notStarted("the command ended without an answer to this shard") }
         if let excess = disk?.excess { outcome = .notStored(excess) }
         hasTimedOut = false
+        if let shortage, culprit != nil {
+            Array("coterie: \(shortage.advice)\n".utf8).withUnsafeBytes { standardError.append($0) }
+        }
         if let culprit { end(culprit, ShardTask.Result(outcome)) } else { probe() }
     }
 

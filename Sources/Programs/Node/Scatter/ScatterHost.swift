@@ -24,6 +24,7 @@ final class ScatterHost {
     let slots = SlotBroker()
     let earlyStreams: EarlyStreams = EarlyStreams()
     var pool: PoolRuntime?
+    var memoryGuard: MemoryGuardThread?
     /// Whether this node has caught up with the cluster's list of jobs since it started. Only then can the content
     /// store conclude that an unknown job was deleted.
     var hasSeenJobs: Bool = false
@@ -38,6 +39,7 @@ final class ScatterHost {
         content = nil
         slots.stop()
         pool?.stop()
+        memoryGuard.take()?.stop()
     }
 }
 
