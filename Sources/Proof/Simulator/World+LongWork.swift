@@ -69,7 +69,7 @@ extension World {
             name: "long", leaf: "long", sharder: .index(hosts.count), parallel: 2 * hosts.count, retries: 0, hedge: .off
         )
         var job = ScatterJob(id: "long", spec: settings.sweep?.spec ?? spec)
-        job.spec.sharesSlots = true
+        job.spec.sharesSlots = settings.sweep?.sharesSlots ?? true
         job.owner = ScatterScene.owners[0]
         job.key = client.generator.next() | 1
         scatter.submissions[client.index] = Submission(job, shards: settings.sweep?.shards ?? hosts.count)

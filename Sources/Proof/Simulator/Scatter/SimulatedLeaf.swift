@@ -28,6 +28,7 @@ final class SimulatedLeaf {
     var machine: LeafMachine
     /// The job record with which the leaf's program was set up.
     var job: ScatterJob?
+    var isSetUp: Bool = false
     var tasks: [LeafTaskID: Task] = [:]
     /// The tasks that were passed to the program, which works on the first one.
     var running: [LeafTaskID] = []
@@ -80,7 +81,7 @@ extension World {
             else { continue }
             scatter.startedPods.insert(place)
             note(44, UInt64(place.host), text: "\(name) starts on \(place.host)")
-            let isCurrent: Bool = job.spec.here != nil || chance(0.9)
+            let isCurrent: Bool = job.spec.here != nil || settings.sweep?.fatalShard != nil || chance(0.9)
             scatter.leaves.append(
                 SimulatedLeaf(pod: name, of: job.id, at: place, node: hosts[place.host].name, isCurrent: isCurrent))
         }
@@ -208,7 +209,11 @@ extension World {
             leaf.work += 1
             leaf.window = 1
             closeSlots(of: leaf)
-            later(leaf, 1_000..<(chance(0.1) ? 600_000 : 30_000)) { machine, _ in machine.didSetUp(job) }
+            leaf.isSetUp = false
+            later(leaf, 1_000..<(chance(0.1) ? 600_000 : 30_000)) { machine, _ in
+                leaf.isSetUp = true
+                machine.didSetUp(job)
+            }
         case .dialSlots: dialSlots(for: leaf, after: random(100..<2_000))
         case .slot(let request): if let slots = leaf.slots { write(request, to: slots.out) }
         case .create(let id, let order, _): leaf.tasks[id] = .init(shard: order.shard, attempt: order.attempt)

@@ -10,7 +10,10 @@ extension World {
             node: hosts[root.place.host].name, isReplicated: true, isPlacedByLeader: true,
             leafSilence: SimulatedRoot.leafSilence, resultLimit: (bytes: 1 << 20, blobs: 1),
             largeShardBytes: UInt64(ScatterScene.shardBytes + 1))
-        root.machine = RootMachine(settings, job: root.job, epoch: root.epoch, elapsed: .zero, now: time(at: root))
+        // A real root reads the history with a query of its own.
+        var job: ScatterJob = root.job
+        job.history = oracle.replica.scatterJobs[job.id]?.history ?? .absent
+        root.machine = RootMachine(settings, job: job, epoch: root.epoch, elapsed: .zero, now: time(at: root))
         try change(root) { $0.woke(now: $1) }
     }
 
@@ -63,7 +66,9 @@ extension World {
         // The messages do not show whether a recall is due if there are hedges, which count as started at once, silent
         // leaves of a job with `here`, which keep their queues, or unfit nodes, whose leaves stay idle.
         let isPlain: Bool = root.job.spec.hedge == .off && root.job.spec.here == nil && !settings.hasPlannedChanges
-        let mayMove: Bool = isPlain && root.machine?.phase == .dispatching && !root.hasAllResults
+        let mayMove: Bool =
+            isPlain && root.machine?.phase == .dispatching && !root.hasAllResults
+            && root.machine?.plan.hasCrowdedShards == false
         // Nor do they show which shards are kept from a node on which commands keep failing.
         let free: [LeafID] = root.links.filter { mayMove && !$0.isTransferring }.map(\.id)
         try root.ledger.checkBalance(among: free.filter { root.machine?.plan.doubts($0) != true }, now: now)
@@ -139,6 +144,7 @@ extension World {
         case .awaitEndOfTurn: root.awaitsEndOfTurn = true
         case .wake(let time): root.wakeAt = time
         case .noteAttempts(let notes): root.notes += notes
+        case .awaitNotes(let attempts): root.watched += attempts
         case .record: break
         case .readStandardError, .direct, .answer, .inspect, .inspected:
             throw Violation("the root of gather \(root.job.id) does \(effect) unasked")

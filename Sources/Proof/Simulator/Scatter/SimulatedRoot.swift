@@ -67,6 +67,8 @@ final class SimulatedRoot {
     var hasAllResults: Bool = false
     /// The uncommitted notes about slow attempts.
     var notes: [SlowAttempt] = []
+    /// The attempts that wait for the commit of these notes.
+    var watched: [AttemptID] = []
     var awaitsEndOfTurn: Bool = false
     /// When the state machine wants to be woken, and when its next heartbeat is due, by the host's clock.
     var wakeAt: MonotonicTime?
@@ -118,7 +120,8 @@ extension World {
             clients.append(client)
             schedule(after: .milliseconds(100), .clientClock(client.index))
             note(42, UInt64(place.host), text: "root of \(id) starts on \(place.host) as client \(client.index)")
-            let isCurrent: Bool = oracle.replica.scatterJobs[id]?.spec.here != nil || chance(0.95)
+            let isCurrent: Bool =
+                oracle.replica.scatterJobs[id]?.spec.here != nil || settings.sweep?.fatalShard != nil || chance(0.95)
             scatter.roots.append(
                 SimulatedRoot(ScatterJob(id: id, spec: .absent), at: place, client: client, isCurrent: isCurrent))
         }
@@ -157,6 +160,9 @@ extension World {
         // Read the job's record periodically while input still arrives, so that new input does not wait until all
         // results are committed.
         if now >= root.followAt, !root.job.inputEnded { return refresh(root) }
+        if root.notes.isEmpty, case let watched = exchange(&root.watched, with: []), !watched.isEmpty {
+            try change(root) { machine, _ in machine.startsRecorded(watched) }
+        }
         if root.commit == nil, !root.notes.isEmpty { return sendNotes(of: root) }
         if root.commit == nil { root.commit = try nextCommit(of: root) }
         if let commit = root.commit {

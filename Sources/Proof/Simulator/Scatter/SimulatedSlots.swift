@@ -88,10 +88,17 @@ extension World {
         let id: UInt64 = node.nextSeat
         node.nextSeat += 1
         node.seats[id] = .init(leaf: leaf, owner: job.owner, weight: job.spec.slotsPerShard, pipe: answering)
-        node.shares.join(
-            id, owner: job.owner, job: job.key, slots: job.spec.slotsPerShard, now: hosts[i].localTime(now))
+        node.shares.join(id, of: job, now: hosts[i].localTime(now))
+        recruit(at: node)
         asking.onMessage = { [weak node] world, request in
             if let node, world.hosts[i].life == node.life { try world.serve(request, of: id, at: i) }
+        }
+    }
+
+    private func recruit(at node: SimulatedSlots) {
+        for id in node.shares.recruit() {
+            node.seats[id]?.state = .holding
+            if let seat = node.seats[id] { write(.takeTurns, to: seat.pipe) }
         }
     }
 
@@ -101,6 +108,9 @@ extension World {
         case .ready: node.shares.isReady(id, now: hosts[i].localTime(now))
         case .want:
             node.shares.want(id)
+            node.seats[id]?.state = .waiting
+        case .wantApart(let limit):
+            node.shares.want(id, crowdLimit: limit)
             node.seats[id]?.state = .waiting
         case .release:
             node.shares.release(id)
@@ -122,6 +132,7 @@ extension World {
             statistics.dismissedLeaves += 1
             write(.dismissed, to: seat.pipe)
         }
+        recruit(at: node)
         while let id = node.shares.grant(now: time) {
             guard let seat = node.seats[id], seat.state == .waiting else {
                 throw Violation("node \(i) grants a slot that nobody wants")
@@ -130,7 +141,7 @@ extension World {
             try checkTurn(of: seat.owner, at: i)
             node.seats[id]?.state = .holding
             seat.leaf.idleInSlot = .zero
-            write(.granted, to: seat.pipe)
+            write(node.shares.crowdLimit(of: id) == nil ? .granted : .grantedApart, to: seat.pipe)
         }
         let states: [SimulatedSlots.Seat.State] = node.seats.values.map(\.state)
         if states.contains(.waiting), !states.contains(.holding) {
@@ -143,10 +154,14 @@ extension World {
         guard isWorking(i), case let node = slots(of: i), !node.seats.isEmpty else { return }
         for (_, seat) in node.seats.sorted(by: { $0.key < $1.key })
         where seat.state == .holding && seat.leaf.running.isEmpty {
+            // A leaf also holds its slot while the root records a start, and a recruited one during its setup.
+            guard !seat.leaf.machine.awaitsRecord, seat.leaf.isSetUp else { continue }
             // A short pause can end a suspension before the host's clock runs again, and timers need that clock.
             guard hosts[i].localTime(now + .milliseconds(1)) > hosts[i].localTime(now) else { continue }
             seat.leaf.idleInSlot = seat.leaf.idleInSlot + elapsed
-            guard seat.leaf.idleInSlot > SimulatedSlots.longestIdleHold else { continue }
+            // With long work, the simulation runs timers and this check up to 200 ms late.
+            let lateness: TimeSpan = settings.hasLongWork ? .milliseconds(400) : .zero
+            guard seat.leaf.idleInSlot > SimulatedSlots.longestIdleHold + lateness else { continue }
             throw Violation("\(seat.leaf.pod) has leaked a slot of node \(i): it holds one and runs nothing")
         }
         guard node.updateAt <= now, !hosts[i].isFlushScheduled, let limits = hosts[i].core?.leafLimits else { return }
@@ -161,6 +176,7 @@ extension World {
     /// the node has.
     func checkSlots(afterStartAt leaf: SimulatedLeaf) throws {
         leaf.idleInSlot = .zero
+        try checkCrowd(on: leaf.place.host)
         guard leaf.slots != nil, leaf.job?.spec.sharesSlots == true else { return }
         leaf.usesSlot = true
         let weights: [Int] = scatter.leaves.compactMap {
@@ -171,11 +187,21 @@ extension World {
         throw Violation("\(leaf.pod) shares a slot: shards of \(weights) slots run on \(settings.cores) cores")
     }
 
+    private func checkCrowd(on i: Int) throws {
+        let node: SimulatedSlots = slots(of: i)
+        let busy: [UInt64] = node.seats.filter { $0.value.state == .holding && !$0.value.leaf.running.isEmpty }.map(
+            \.key)
+        guard let limit = busy.compactMap(node.shares.crowdLimit(of:)).min(), busy.count > limit else { return }
+        throw Violation("node \(i) runs \(busy.count) shards, although one of them has the crowd limit \(limit)")
+    }
+
     /// Checks that a waiting credential does not see too many grants in a row go to other credentials. Only waiting
     /// shards that need one slot count. A shard that needs several slots may legitimately wait longer, until a slow
     /// shard has ended.
     private func checkTurn(of served: String, at i: Int) throws {
         let node: SimulatedSlots = slots(of: i)
+        // A shard with a crowd limit may wait for slow shards too.
+        guard node.seats.keys.allSatisfy({ node.shares.crowdLimit(of: $0) == nil }) else { return node.overtaken = [:] }
         for owner in ScatterScene.owners {
             let own: [SimulatedSlots.Seat] = node.seats.values.filter { $0.owner == owner }
             let isOvertaken: Bool =

@@ -121,11 +121,11 @@ extension World {
         query(client, "scatter/\(job.id)/\(job.input.count)/\(job.results.count)") { ending in
             if case .refused(let error) = ending, error.code == .notFound { return try then(nil) }
             guard case .document(let document) = ending else { return }
-            guard let text = document["update"]?.stringValue, let bytes = Base64.decode(text) else {
+            guard let update = ScatterJobUpdate(document: document) else {
                 throw Violation("the update of gather \(job.id) cannot be read")
             }
             var copy = job
-            try ScatterJobUpdate(encoded: bytes).apply(to: &copy)
+            update.apply(to: &copy)
             try then(copy)
         }
     }
