@@ -155,6 +155,43 @@ def test_a_worker_finishes_its_shards_and_takes_no_more(kubernetes, cluster, fla
     assert client.run("gather", "attach", job) == "first 1\nsecond 1\n"
 
 
+def test_a_deleted_worker_keeps_its_shard_while_the_cluster_is_silent(kubernetes, cluster):
+    pod, variables = kubernetes
+    pod["spec"]["terminationGracePeriodSeconds"] = 600
+    client, place = cluster["n0"].client, cluster.directory
+    name = add_worker(cluster, "auto", **variables)
+    client.run("scatter", "--detach", "--name=last", "--index=1", "--leaf", f"touch {place}/began; until [ -e {place}/go ]; do sleep 0.1; done; echo done")
+    until("the shard runs", (place / "began").exists)
+    cluster.send("n0", signal.SIGSTOP)
+    cluster.send(name, signal.SIGTERM)
+    time.sleep(5)
+    cluster.send("n0", signal.SIGCONT)
+    (place / "go").touch()
+    assert cluster[name].process.wait(TIMEOUT) == 0
+    assert client.run("gather", "result", "last", seconds=30) == "done\n"
+
+
+def test_the_root_stays_for_the_shards_of_other_deleted_workers(kubernetes, cluster):
+    pod, variables = kubernetes
+    pod["spec"]["terminationGracePeriodSeconds"] = 600
+    client, place = cluster["n0"].client, cluster.directory
+    names = [add_worker(cluster, "auto", **variables) for _ in range(2)]
+    leaf = f"touch {place}/began-$COTERIE_NODE; until [ -e {place}/go-$COTERIE_NODE ]; do sleep 0.1; done; echo $COTERIE_ATTEMPT"
+    client.run("scatter", "--detach", "--name=last", "--index=2", "--cpus=2", "--leaf", leaf)
+    until("both shards run", lambda: len(list(place.glob("began-*"))) == 2)
+    root = client.json("get", "pod", "gather-last-root")["spec"]["nodeName"]
+    for name in names:
+        cluster.send(name, signal.SIGTERM)
+    until("both are cordoned", lambda: len(client.json("status")["cordoned"]) == 2)
+    (place / f"go-{root}").touch()
+    with pytest.raises(subprocess.TimeoutExpired):
+        cluster[root].process.wait(5)
+    for name in names:
+        (place / f"go-{name}").touch()
+    assert [cluster[name].process.wait(TIMEOUT) for name in names] == [0, 0]
+    assert client.run("gather", "result", "last") == "1\n1\n"
+
+
 def test_a_worker_stops_its_shards_before_its_grace_period_ends(kubernetes, cluster):
     pod, variables = kubernetes
     pod["spec"]["terminationGracePeriodSeconds"] = 11

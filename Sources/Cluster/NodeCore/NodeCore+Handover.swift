@@ -31,12 +31,19 @@ extension NodeCore {
             default: workers.isBusy(pod)
             }
         }
+        func fitsElsewhere(_ pod: PodRecord) -> Bool {
+            scatterNodes.contains { $0.view.id != id && $0.isUsable && $0.view.selects(pod.spec) }
+        }
         func isTied(_ pod: PodRecord) -> Bool {
-            let fitsElsewhere: Bool = scatterNodes.contains {
-                $0.view.id != id && $0.isUsable && $0.view.selects(pod.spec)
-            }
-            guard case .gather(let job) = pod.owner else { return pod.isPinned || !fitsElsewhere }
+            guard case .gather(let job) = pod.owner else { return pod.isPinned || !fitsElsewhere(pod) }
             return census?.hasOtherNodes(job, than: id) != true
+        }
+        // The roots whose leaves still need them to store results.
+        let roots: [PodRecord] = pods.filter { pod in
+            guard let job = pod.gather, !isWorking(pod) else { return false }
+            return state.scheduling.pods(ownedBy: .gather(job)).contains {
+                $0.name != pod.name && $0.node != nil && !$0.status.phase.isTerminal
+            }
         }
         let jobs: [ScatterJob] = Set(pods.filter(isWorking).compactMap(\.gather)).compactMap { state.scatter[$0] }
         let podNames: Set<String> = Set(pods.map(\.name))
@@ -49,6 +56,7 @@ extension NodeCore {
             "jobBytes": JSONValue(data.bytes), "soleJobBytes": JSONValue(data.soleBytes),
             "soleJobs": .strings(data.soleJobs), "pods": names { _ in true }, "working": names(where: isWorking),
             "tied": names(where: isTied), "runningShards": JSONValue(shards),
+            "neededRoots": JSONValue(roots.count), "tiedRoots": JSONValue(roots.count { !fitsElsewhere($0) }),
             "stopWaitMilliseconds": .int(jobs.map(\.stopWait.milliseconds).max() ?? 0),
         ])
     }

@@ -121,6 +121,8 @@ extension Agent {
     /// From now on, each leaf on this node ends after its current shard.
     public func dismissLeaves() { scatter.slots.close(on: loop) }
 
+    public var hasLeaves: Bool { scatter.slots.hasLeaves }
+
     /// Tells the content store and the slots what has changed. Called twice a second, and when members change.
     func followScatterJobs() {
         followFileCache()
