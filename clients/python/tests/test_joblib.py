@@ -114,3 +114,9 @@ def test_loops_share_workers_unless_new_ones_would_differ(local: LocalCluster, i
     *lines, job = local.script(tmp_path, script).splitlines()
     assert lines == ["False [1] 1 None", "True [1] 1 None", "True [2] 1 None", "False [2] 5 None", "False [2] 5 fast"]
     assert job not in local.run("gather", "list", "--json")
+
+
+def test_a_loop_runs_while_another_is_open_and_unused(installed: dict[str, str]) -> None:
+    with local_cluster() as local, local.connect() as cluster, joblib.parallel_config(backend="coterie", cluster=cluster, env=installed):
+        with joblib.Parallel() as first, joblib.Parallel():
+            assert first(joblib.delayed(abs)(-n) for n in range(20)) == list(range(20))

@@ -18,7 +18,8 @@ _POLL_SECONDS = 0.5
 def growing(parallel: joblib.Parallel, workers: Callable[[], int]) -> Iterator[None]:
     """Meanwhile keeps as many batches under way for each worker as at the start. A fixed `n_jobs` or `pre_dispatch` stays a limit."""
     is_fixed = parallel.n_jobs > 0 or "n_jobs" not in str(parallel.pre_dispatch)
-    if is_fixed or parallel._original_iterator is None:
+    # A `Parallel` that was entered and never called has no iterator yet.
+    if is_fixed or getattr(parallel, "_original_iterator", None) is None:
         yield
         return
     has_ended = threading.Event()
