@@ -103,6 +103,6 @@ extension AttemptOutcome {
     func text(endingWith standardError: String) -> String {
         guard let line = standardError.split(whereSeparator: \.isNewline).last else { return text }
         let shown: [Unicode.Scalar] = line.unicodeScalars.filter { $0.value >= 32 && !(127..<160).contains($0.value) }
-        return "\(text): \(String(String.UnicodeScalarView(shown)))".clipped(200)
+        return "\(text(given: standardError)): \(String(String.UnicodeScalarView(shown)))".clipped(200)
     }
 }

@@ -126,7 +126,8 @@ extension GatherMachine {
     mutating func giveUp(
         _ shard: Int, node: String, _ outcome: AttemptOutcome, standardError: String = ""
     ) {
-        let failure: GatherFailure = record(shard, node: node, error: outcome.text, standardError: standardError)
+        let failure: GatherFailure = record(
+            shard, node: node, error: outcome.text(given: standardError), standardError: standardError)
         effects.append(.gaveUp(failure.caused(by: outcome.cause), outcome))
         settle(shard, as: outcome == .timedOut ? .timedOut : .failed)
         considerGivingUp()

@@ -111,7 +111,7 @@ extension GatherMachine {
         guard outcome.isMissingProgram, !hasSucceeded(node), !fitness.failsEverywhere else { return false }
         fitness.strikes[node, default: 0] += 1
         guard options.retries > 0 || fitness.strikes[node, default: 0] >= NodeFitness.strikesWithoutRetries,
-            fitness.shuns(node) || suspect(node, why: outcome.text, now: now)
+            fitness.shuns(node) || suspect(node, why: outcome.text(given: standardError), now: now)
         else { return false }
         guard options.retries > 0 else {
             if counts.successful > 0 { leaveOut(node) }

@@ -167,6 +167,12 @@ public enum AttemptOutcome: Hashable, Sendable {
         }
     }
 
+    /// Like ``text``, but tells a missing library from a missing command.
+    public func text(given standardError: String) -> String {
+        self == .exited(127) && LoaderError.isReported(in: standardError)
+            ? "exit code 127: a library of the command cannot be loaded" : text
+    }
+
     public var text: String {
         switch self {
         case .exited(126): "exit code 126: the command cannot be executed"

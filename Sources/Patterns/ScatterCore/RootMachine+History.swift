@@ -150,7 +150,7 @@ extension RootMachine {
             case (.superseded?, _): (.cancelled, "another attempt took its place")
             case (.jobOver?, _): (.cancelled, plan.deadlinePassed ? "the job's deadline passed" : "cancelled")
             case (nil, .cancelled?): (.lost, "its leaf was stopped")
-            case (nil, let outcome?): (.failed, outcome.text)
+            case (nil, let outcome?): (.failed, outcome.text(given: attempt.standardError))
             case (nil, nil):
                 (.lost, attempt.isStopped ? "its leaf was told to stop, as in a drain" : "its leaf was lost")
             }

@@ -99,7 +99,8 @@ enum GatherReport {
         }
         // With `--each`, the leaf lists the source's files. Shipping a missing one would skip the source's work on it.
         if failures.contains(where: {
-            $0.cause == .exited(127) || !isEach && $0.standardError.contains("No such file or directory")
+            !LoaderError.isReported(in: $0.standardError)
+                && ($0.cause == .exited(127) || !isEach && $0.standardError.contains("No such file or directory"))
         }) {
             texts.append(shippingHint)
         }

@@ -83,7 +83,7 @@ struct GatherAttemptRecord {
         }
         guard outcome.verdict != .done else { return }
         running[id]?.end = outcome == .timedOut ? .timedOut : outcome == .cancelled ? .lost : .failed
-        running[id]?.error = outcome.text
+        running[id]?.error = outcome.text(given: standardError)
     }
 
     /// Records that the root cancels the attempt. ``ended(_:isDone:now:)`` follows.
