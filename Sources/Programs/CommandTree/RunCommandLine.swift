@@ -11,6 +11,7 @@ import Transport
 /// Each failure prints one line on stderr, and sets an exit code listed in docs/reference/cli.md.
 package func runCommandLine() -> Never {
     SSHGuest.runIfLinked()
+    shortenPodSocket()
     signal(SIGPIPE, SIG_IGN)
     signal(SIGINT) { _ in _exit(130) }
     let arguments = Array(processArguments().dropFirst())
@@ -45,4 +46,15 @@ package func runCommandLine() -> Never {
         Invocation.fail(Coterie.usageError(error, words))
     }
     Invocation.end(0)
+}
+
+/// Without a sandbox, a pod's socket has its path on the host, which may be too long for a socket address. This process and
+/// its children then reach it through a descriptor of its directory.
+private func shortenPodSocket() {
+    let (prefix, name): (String, String) = ("unix:", "/pod.sock")
+    guard let address = environment("COTERIE_ADDRESS"), address.hasPrefix(prefix), address.hasSuffix(name),
+        SocketAddress(text: address) == nil
+    else { return }
+    let directory: Int32 = open(String(address.dropFirst(prefix.count).dropLast(name.count)), O_RDONLY | O_CLOEXEC)
+    if directory >= 0 { setenv("COTERIE_ADDRESS", "\(prefix)/proc/\(getpid())/fd/\(directory)\(name)", 1) }
 }
