@@ -15,6 +15,7 @@
 #include <sys/ioctl.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
+#include <sys/resource.h>
 #include <sys/syscall.h>
 #include <sys/uio.h>
 #include <sys/wait.h>
@@ -132,6 +133,9 @@ static int spawn_child(const struct coterie_spawn *options, int *moved, pid_t pa
     } else if (options->new_group && setpgid(0, 0) != 0) {
         return errno;
     }
+    if (options->niceness > 0 && getpriority(PRIO_PROCESS, 0) < options->niceness
+        && setpriority(PRIO_PROCESS, 0, options->niceness) != 0)
+        return errno;
     // First move all descriptors above the target numbers 0, 1, 2, …, and then assign those numbers. Otherwise an
     // assignment could overwrite a descriptor that is still needed. dup2 clears the close-on-exec flag.
     for (int i = 0; i < options->descriptor_count; i++) {

@@ -64,6 +64,8 @@ public final class ChildProcess: LoopHandleOwner {
         /// The user and group to run the child as. If either is set, the child gives up all supplementary groups.
         public var user: UInt32?
         public var group: UInt32?
+        /// The least niceness of the child, and of its session if that is new. 0 changes nothing.
+        public var niceness: Int32 = 0
 
         public init(program: String, arguments: [String] = [], environment: [String]? = nil, directory: String? = nil) {
             self.program = program
@@ -145,6 +147,20 @@ public final class ChildProcess: LoopHandleOwner {
         uv_poll_start(box.raw, Int32(UV_READABLE.rawValue)) { handle, _, _ in
             HandleBox<uv_poll_t, ChildProcess>.owner(handle)?.reap()
         }
+        if options.niceness > 0, options.newSession { lowerSession(to: options.niceness, LoopTimer(loop: loop)) }
+    }
+
+    /// Most kernels share the CPU equally between sessions (autogroups), whatever the niceness of their processes. They
+    /// allow only ten changes of a session's niceness in a second, so this skips short commands, and retries.
+    private func lowerSession(to niceness: Int32, _ timer: LoopTimer) {
+        timer.start(after: .milliseconds(.random(in: 100...300))) { [weak self] in
+            guard let self, !hasEnded, case let file = open("/proc/\(pid)/autogroup", O_WRONLY | O_CLOEXEC), file >= 0
+            else { return timer.close() }
+            defer { Glibc.close(file) }
+            let text: String = String(niceness)
+            guard write(file, text, text.utf8.count) < 0, errno == EAGAIN else { return timer.close() }
+            lowerSession(to: niceness, timer)
+        }
     }
 
     static func spawn(_ options: Options, _ descriptors: [Int32]) -> Int32 {
@@ -168,7 +184,8 @@ public final class ChildProcess: LoopHandleOwner {
                                 descriptors: base, descriptor_count: Int32(buffer.count),
                                 new_session: options.newSession ? 1 : 0,
                                 new_group: options.newProcessGroup ? 1 : 0, death_signal: options.parentDeathSignal,
-                                uid: options.user.map { Int64($0) } ?? -1, gid: options.group.map { Int64($0) } ?? -1)
+                                uid: options.user.map { Int64($0) } ?? -1, gid: options.group.map { Int64($0) } ?? -1,
+                                niceness: options.niceness)
                             return coterie_start_process(&request)
                         }
                         guard let directory = options.directory else { return start(nil) }
@@ -177,6 +194,13 @@ public final class ChildProcess: LoopHandleOwner {
                 }
             }
         }
+    }
+
+    /// Whether the kernel has pidfds, without which no child can be started.
+    public static var isSupported: Bool {
+        let descriptor: Int32 = coterie_pidfd(getpid())
+        if descriptor >= 0 { Glibc.close(descriptor) }
+        return descriptor != -ENOSYS && descriptor != -EPERM
     }
 
     /// The environment of this process, as `NAME=value`.
