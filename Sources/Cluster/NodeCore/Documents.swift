@@ -263,6 +263,7 @@ extension NodeCore {
                             $0.httpPort > 0 ? JSONValue($0.httpPort) : nil
                         } ?? .null,
                         "lacksNftables": .bool(GossipMeta(decoding: member.meta)?.lacksNftables ?? false),
+                        "likeSsh": .bool(isolation(of: member).contains(.runsPlainJobs)),
                         "rttMilliseconds": member.rtt.map { .double(Double($0.nanoseconds / 1_000) / 1_000) } ?? .null,
                     ]
                 })

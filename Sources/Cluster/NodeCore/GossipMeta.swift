@@ -39,6 +39,7 @@ public struct GossipMeta: Hashable, Sendable {
     public var lacksNftables: Bool = false
     public var role: Role = .member
     public var unenforced: UnenforcedResources = []
+    var isolation: NodeIsolation = []
     var findings: [PeerFinding] = []
     var hasSlowDisk: Bool = false
     /// By how many seconds the node's wall clock is ahead of the other voters'. See ``VoterClocks``.
@@ -84,7 +85,8 @@ public struct GossipMeta: Hashable, Sendable {
         writer.bool(cordoned)
         writer.u64(lineage.rawValue)
         let hasFindings: Bool = !findings.isEmpty || hasSlowDisk || clockError != 0
-        let hasRole: Bool = role != .member || !unenforced.isEmpty || hasFindings || hasTroubledFlows
+        let flags: UInt8 = unenforced.rawValue | isolation.rawValue
+        let hasRole: Bool = role != .member || flags != 0 || hasFindings || hasTroubledFlows
         let hasCapacity = capacity != ResourceAmounts() || ailment != nil || lacksNftables || hasRole
         let isLater = level > 0 || keepsPods || hasCapacity
         if !architecture.isEmpty || queueMemory > 0 || connectionRun > 0 || isLater { writer.string(architecture) }
@@ -104,7 +106,7 @@ public struct GossipMeta: Hashable, Sendable {
             writer.u8(capacity.gpuVendor?.rawValue ?? 0)
         }
         if hasRole { writer.u8(role.rawValue) }
-        if !unenforced.isEmpty || hasFindings || hasTroubledFlows { writer.u8(unenforced.rawValue) }
+        if flags != 0 || hasFindings || hasTroubledFlows { writer.u8(flags) }
         // Releases 0.4.0 and 0.5.0 read the id of an unreachable node here, unless only a single byte follows.
         if hasFindings { writer.nodeID(NodeID(high: 0, low: 1)) }
         if hasFindings || hasTroubledFlows { writer.bool(hasTroubledFlows) }
@@ -143,7 +145,9 @@ public struct GossipMeta: Hashable, Sendable {
         capacity.gpus = (try? reader.varint()) ?? 0
         capacity.gpuVendor = (try? reader.u8()).flatMap(GPUVendor.init(rawValue:))
         role = (try? reader.u8()).flatMap(Role.init(rawValue:)) ?? .member
-        unenforced = UnenforcedResources(rawValue: (try? reader.u8()) ?? 0)
+        let flags: UInt8 = (try? reader.u8()) ?? 0
+        unenforced = UnenforcedResources(rawValue: flags).intersection([.cpu, .memory])
+        isolation = NodeIsolation(rawValue: flags & ~unenforced.rawValue)
         if reader.remaining > 1 { _ = try? reader.nodeID() }
         hasTroubledFlows = (try? reader.bool()) ?? false
         guard !reader.isAtEnd else { return }

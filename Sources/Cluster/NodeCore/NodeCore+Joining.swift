@@ -92,6 +92,7 @@ extension NodeCore {
         current.lacksNftables = health.lacksNftables
         current.hasTroubledFlows = health.hasTroubledFlows
         current.unenforced = health.unenforced
+        current.isolation = health.isolation
         current.capacity = health.capacity
         current.findings = fitness.gossiped
         current.hasSlowDisk = fitness.disk.isSlow(now: now)

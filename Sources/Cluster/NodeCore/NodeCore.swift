@@ -172,6 +172,7 @@ public struct NodeCore: Sendable {
         case .ailment(let ailment): health.observed = ailment
         case .lacksNftables(let isMissing): health.lacksNftables = isMissing
         case .hasTroubledFlows(let hasTrouble): health.hasTroubledFlows = hasTrouble
+        case .isolation(let isolation): health.isolation = isolation
         case .cannotEnforce(let resources): health.unenforced = resources
         case .gpus(let count, let vendor): (health.capacity.gpus, health.capacity.gpuVendor) = (UInt64(count), vendor)
         case .linkTested(let test, let outcome):

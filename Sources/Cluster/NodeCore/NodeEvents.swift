@@ -42,6 +42,7 @@ public enum NodeInput: Sendable {
     case lacksNftables(Bool)
     /// Whether some of this node's flows are in trouble.
     case hasTroubledFlows(Bool)
+    case isolation(NodeIsolation)
     /// The agent does not run as root, and so cannot enforce the limits of these resources.
     case cannotEnforce(UnenforcedResources)
     /// The node's GPUs differ from those that it found at its start.

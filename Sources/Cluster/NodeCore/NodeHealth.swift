@@ -38,6 +38,7 @@ struct NodeHealth: Sendable {
     var lacksNftables: Bool = false
     var hasTroubledFlows: Bool = false
     var unenforced: UnenforcedResources = []
+    var isolation: NodeIsolation = []
     var capacity: ResourceAmounts = ResourceAmounts()
     var hasHandedOver: Bool = false
     var clockError: Int64 = 0
@@ -56,6 +57,7 @@ extension NodeCore {
     /// Whether the driver last reported that this host lacks `nft`.
     public var lacksNftables: Bool { health.lacksNftables }
     public var hasTroubledFlows: Bool { health.hasTroubledFlows }
+    public var isolation: NodeIsolation { health.isolation }
 
     var ownAilment: Ailment? {
         if storageFailure != nil { return .diskFailed }

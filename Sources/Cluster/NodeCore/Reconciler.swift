@@ -445,6 +445,7 @@ extension Membership {
                 node.ailment = verdict.reason(for: member, name: displayName)
             }
             node.isWorker = meta?.role ?? .member != .member
+            node.isolation = meta?.isolation ?? []
             return node
         }
     }

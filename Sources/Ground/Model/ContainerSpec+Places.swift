@@ -6,4 +6,8 @@ extension ContainerSpec {
     /// The environment variable that tells a leaf which directory is private to its container: the temporary directory,
     /// or `/` if the container has its own image. Mounts below that directory are not private.
     public static let ownDirectoryVariable: String = "COTERIE_OWN_DIRECTORY"
+    /// The environment variable that has the container's directory on the host, in the root and the leaves of a plain job.
+    public static let plainDirectoryVariable: String = "COTERIE_PLAIN_DIRECTORY"
+    /// The environment variable that tells a root or leaf the niceness of its commands.
+    public static let nicenessVariable: String = "COTERIE_COMMAND_NICENESS"
 }

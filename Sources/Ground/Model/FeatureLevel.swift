@@ -141,4 +141,6 @@ public enum FeatureLevel {
     public static let separation: Int = 7
     /// Stored results say when their attempts started, which CPU time they took, and where reused ones came from.
     public static let resultDetails: Int = 7
+    /// The jobs of a cluster's owner can run as plain processes of the ssh account.
+    public static let plainJobs: Int = 7
 }

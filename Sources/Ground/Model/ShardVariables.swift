@@ -49,3 +49,11 @@ extension ScatterGatherSpec {
         return nil
     }
 }
+
+extension ScatterGatherSpec {
+    /// The variables that limit the threads of numerical libraries.
+    public static let threadVariables: [String] = [
+        "OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "GOTO_NUM_THREADS", "MKL_NUM_THREADS", "BLIS_NUM_THREADS",
+        "VECLIB_MAXIMUM_THREADS", "NUMEXPR_NUM_THREADS", "NUMBA_NUM_THREADS", "RAYON_NUM_THREADS",
+    ]
+}

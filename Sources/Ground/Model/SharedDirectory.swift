@@ -3,6 +3,10 @@
 public struct SharedDirectory: Hashable, Sendable {
     /// The value of `account` that means the agent's own user, if the agent is not root.
     public static let agentAccount: String = ""
+    /// The value of `account` in a *plain job* (`up --like-ssh`), which runs without a sandbox, as the account with which
+    /// ssh has logged in on each host. Only the replicated state sets it. It is no new field, so that earlier clients can
+    /// read such a job.
+    public static let sshAccount: String = "(ssh)"
     public static let pathBytes: Int = 1_024
 
     /// Empty for a job with the login environment, which runs under the account but in a directory of its own.
@@ -28,6 +32,9 @@ extension PodSpec {
 
     /// Whether the pod's commands run in a directory that the nodes share.
     public var sharesDirectory: Bool { here?.path.isEmpty == false }
+
+    /// See ``SharedDirectory/sshAccount``.
+    public var isOfPlainJob: Bool { here?.account == SharedDirectory.sshAccount }
 
     public var hasLoginEnvironment: Bool {
         here != nil && containers.contains { $0.environment.contains { $0.name == PodSpec.loginVariable } }

@@ -91,7 +91,11 @@ struct CacheRecipe: Hashable {
             ("--copy-files", differs(\.copyFiles)),
             ("--stream-leaf", differs { [$0.streamLeaf, $0.streamFrames, $0.streamTagged] }),
             ("the sharder", differs(\.sharder) || differs { [$0.shardsAreFiles, $0.shardsAreRows] }),
-            ("up --login-env or the hosts' PATH", pod.loginMark != other.pod.loginMark),
+            ("up --like-ssh", pod.isOfPlainJob != other.pod.isOfPlainJob),
+            (
+                (pod.isOfPlainJob ? "" : "up --login-env or ") + "the hosts' PATH",
+                pod.isOfPlainJob == other.pod.isOfPlainJob && pod.loginMark != other.pod.loginMark
+            ),
             ("the workers' image", pod.workerImage != other.pod.workerImage),
             ("the image", pod.allContainers.map(\.image) != other.pod.allContainers.map(\.image)),
         ]

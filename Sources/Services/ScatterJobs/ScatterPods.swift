@@ -117,6 +117,10 @@ public struct ScatterPods: Sendable {
             let awaitsImage: Bool = jobs[id]?.awaitsImage ?? false
             if isRunning, let job = jobs[id], let action = ImageChoice.action(for: job, among: allotment.census.nodes) {
                 planned = [.job(ScatterJobCommand(id, key: job.key, action))]
+            } else if isRunning, pods.isEmpty, let job = jobs[id],
+                let end = job.refusal(byIsolationOf: allotment.census.nodes)
+            {
+                planned = [.job(ScatterJobCommand(id, key: job.key, .finish(epoch: job.epoch, end)))]
             } else if !awaitsImage, let position = allotment.census.positions[id], allotment.shares[position].isAdmitted
             {
                 let job: LeafCensus.Job = allotment.census.jobs[position]

@@ -38,7 +38,8 @@ extension ScatterJob {
 
     /// Gives the job the login environment, and with it the access rules of `here`. A job with an image or a volume claim
     /// stays as it is, because other people can change what those contain.
-    public mutating func useLoginEnvironment(_ checksum: String) {
+    /// - Parameter account: replaces the submitter's.
+    public mutating func useLoginEnvironment(_ checksum: String, account: String? = nil) {
         var pods: [PodSpec] = [rootPod, leafPod].compactMap { $0 }
         guard pods.count == 2, pods.allSatisfy(\.volumeClaims.isEmpty),
             pods.flatMap(\.allContainers).allSatisfy({
@@ -49,6 +50,7 @@ extension ScatterJob {
         mark.owner = owner
         for index in pods.indices {
             pods[index].here = pods[index].here ?? mark
+            if let account { pods[index].here?.account = account }
             pods[index].set(EnvironmentVariable(name: PodSpec.loginVariable, value: .literal(checksum)))
         }
         rootPod = pods[0]

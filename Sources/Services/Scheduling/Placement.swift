@@ -24,6 +24,7 @@ public struct NodeView: Hashable, Sendable {
     /// Whether this is a worker node, which may disappear at any time. A pod with a new PersistentVolumeClaim goes
     /// there only if the pod names the node. A scatter job's root goes there only if no other node can take it.
     public var isWorker: Bool = false
+    public var isolation: NodeIsolation = []
 
     public init(
         id: NodeID, name: String, tags: [String: String] = [:], architecture: String = "", isCordoned: Bool = false,
@@ -114,7 +115,7 @@ public enum Placement {
     /// state and load.
     static func selects(_ spec: PodSpec, _ node: NodeView) -> Bool {
         (spec.nodeName ?? node.name) == node.name && spec.nodeSelector.allSatisfy { node.label($0) == $1 }
-            && spec.affinity.accepts(node) && node.hasGPUs(for: spec)
+            && spec.affinity.accepts(node) && node.hasGPUs(for: spec) && node.isolation.admits(spec)
     }
 }
 
@@ -229,6 +230,7 @@ private struct PlacementRound {
         case name
         case selector(String, String)
         case gpus
+        case isolation
         case dead
         case unhealthy(String)
         case cordoned
@@ -253,6 +255,7 @@ private struct PlacementRound {
             if node.label(key) != value { found.append(.selector(key, value)) }
         }
         if !node.hasGPUs(for: spec) { found.append(.gpus) }
+        if !node.isolation.admits(spec) { found.append(.isolation) }
         if !node.isAlive { found.append(.dead) }
         if let ailment = node.ailment { found.append(.unhealthy(ailment)) }
         if node.isCordoned { found.append(.cordoned) }
@@ -281,6 +284,7 @@ private struct PlacementRound {
                 let kind: String = spec.gpuVendor?.resource ?? "GPUs"
                 let amount: String = spec.requests.gpus == 1 ? "no" : "fewer than \(spec.requests.gpus)"
                 add("\(who) \(isOne ? "has" : "have") \(amount) \(kind)")
+            case .isolation: add("\(who) \(NodeIsolation.refusal(of: spec, byOneNode: isOne))")
             case .dead: add("\(who) \(isOne ? "is" : "are") not alive")
             case .unhealthy(let ailment): add("\(who) \(isOne ? "is" : "are") unhealthy: \(ailment)")
             case .cordoned: add("\(who) \(isOne ? "is" : "are") cordoned")

@@ -22,6 +22,7 @@ import Wire
         func sharedDirectory(ofPod name: String) -> SharedDirectory? { nil }
         func sharedDirectory(ofJob id: String) -> SharedDirectory? { nil }
         var hasLoginEnvironment: Bool { false }
+        var hasPlainJobs: Bool { false }
     }
 
     @Test func onlyTheOwnerChangesTheList() {

@@ -30,10 +30,13 @@ private struct Facts: AccessFacts {
     func owner(ofPod name: String) -> PodOwner? { .gather("j") }
     func tube(ofJob id: UInt64) -> String? { nil }
     func owner(ofJob id: String) -> String? { alice.jobOwner }
-    func account(of credential: CredentialID) -> String? { [1: "alice", 2: "bob"][credential.number] }
+    func account(of credential: CredentialID) -> String? {
+        [1: "alice", 2: "bob", 4: SharedDirectory.sshAccount][credential.number]
+    }
     func hasJob(_ id: String, key: UInt64) -> Bool { key == 1 }
     func sharedDirectory(ofPod name: String) -> SharedDirectory? { name == "forged" ? nil : here }
     var hasLoginEnvironment = false
+    var hasPlainJobs = false
     func sharedDirectory(ofJob id: String) -> SharedDirectory? { here }
 }
 
@@ -60,6 +63,13 @@ private struct Facts: AccessFacts {
         #expect(allowed(command(.create(half))) == [])
         half.spec.here = nil
         #expect(allowed(command(.create(half))) == [])
+    }
+
+    @Test func noClientMarksItsJobAsPlain() {
+        for owner in everybody + [.credential(CredentialID(4))] {
+            let request = command(.create(job(of: SharedDirectory.sshAccount, owner: owner)))
+            #expect(AccessTable.verdict(on: request, by: owner, Facts(hasPlainJobs: true)) != .allowed)
+        }
     }
 
     @Test func noOtherCommandMakesAPodWithAnAccount() throws {

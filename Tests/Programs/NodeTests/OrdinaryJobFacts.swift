@@ -9,4 +9,5 @@ extension AccessFacts {
     func sharedDirectory(ofPod name: String) -> SharedDirectory? { nil }
     func sharedDirectory(ofJob id: String) -> SharedDirectory? { nil }
     var hasLoginEnvironment: Bool { false }
+    var hasPlainJobs: Bool { false }
 }

@@ -98,8 +98,10 @@ public protocol AccessFacts {
     /// The shared directory in which a pod or job runs. Nil unless the pod or job runs under its submitter's account.
     func sharedDirectory(ofPod name: String) -> SharedDirectory?
     func sharedDirectory(ofJob id: String) -> SharedDirectory?
-    /// Whether the cluster has the setting `up --login-env`.
+    /// Whether the cluster has the setting `up --login-env` or `up --like-ssh`.
     var hasLoginEnvironment: Bool { get }
+    /// Whether the cluster has the setting `up --like-ssh`.
+    var hasPlainJobs: Bool { get }
 }
 
 public enum Verdict: Hashable, Sendable {

@@ -1,32 +1,40 @@
-// The setting `up --login-env`: the owner's jobs run with the `PATH` and the writable home of the owner's ssh login. The
-// setting is a part of the list of hosts. It is applied when a job is created, so all pods of a job agree on it.
+// The settings `up --login-env` and `up --like-ssh`. With the first, the owner's jobs have the `PATH` and the writable home
+// of the owner's ssh login; with the second, they are plain processes of that account. Both are a part of the list of
+// hosts. They are applied when a job is created, so all pods of a job agree on them.
 import Model
 import ScatterJobs
 import Scheduling
 import Wire
 
 extension ReplicatedState {
-    /// The value of ``PodSpec/loginVariable`` for new jobs; nil if the setting is off.
-    var loginEnvironment: String? {
-        guard level >= FeatureLevel.loginEnvironment, let list = hostList, list["loginEnv"] == true else { return nil }
+    /// The value of ``PodSpec/loginVariable`` for new jobs; nil if the setting with this key in the list is off.
+    private func pathChecksum(for setting: String, from neededLevel: Int) -> String? {
+        guard level >= neededLevel, let list = hostList, list[setting] == true else { return nil }
         let paths: [String] = (list["hosts"]?.arrayValue ?? []).compactMap { $0["path"]?.stringValue }
         return String(CRC32C.checksum(Set(paths).sorted().encoded), radix: 16)
     }
 
-    var hasLoginEnvironment: Bool { loginEnvironment != nil }
+    private var loginChecksum: String? { pathChecksum(for: "loginEnv", from: FeatureLevel.loginEnvironment) }
+    private var plainChecksum: String? { pathChecksum(for: "likeSsh", from: FeatureLevel.plainJobs) }
+
+    var hasPlainJobs: Bool { plainChecksum != nil }
+    var hasLoginEnvironment: Bool { loginChecksum != nil || hasPlainJobs }
 
     /// The command, with the login environment if it creates a job of the owner.
     func addingLoginEnvironment(to command: ScatterJobCommand) -> ScatterJobCommand {
-        guard case .create(var job) = command.action, isAdministrator(jobOwner: job.owner),
-            let checksum = loginEnvironment
-        else { return command }
-        job.useLoginEnvironment(checksum)
+        guard case .create(var job) = command.action, isAdministrator(jobOwner: job.owner) else { return command }
+        if let checksum = plainChecksum, !job.needsSandbox {
+            job.useLoginEnvironment(checksum, account: SharedDirectory.sshAccount)
+        } else if let checksum = loginChecksum {
+            job.useLoginEnvironment(checksum)
+        }
         return ScatterJobCommand(command.id, key: command.key, .create(job))
     }
 }
 
 extension NodeCore {
     public var hasLoginEnvironment: Bool { state.hasLoginEnvironment }
+    public var hasPlainJobs: Bool { state.hasPlainJobs }
 }
 
 extension AccessTable {
@@ -42,7 +50,9 @@ extension AccessTable {
         }
         for case .hostPath(let path, _) in pods.flatMap(\.volumes).map(\.source) where facts.hasLoginEnvironment {
             return CoterieError(
-                .notAllowed, "the host path \(path) needs the permission admin, because the cluster has up --login-env",
+                .notAllowed,
+                "the host path \(path) needs the permission admin, because the cluster has up "
+                    + (facts.hasPlainJobs ? "--like-ssh" : "--login-env"),
                 hint: "use a PersistentVolumeClaim, or ask the cluster's owner to apply this")
         }
         return nil

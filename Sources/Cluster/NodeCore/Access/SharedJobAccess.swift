@@ -63,12 +63,17 @@ enum SharedJobAccess {
         let account: String?
         switch authority {
         // On container workers every job runs as the agent's user without a sandbox, so `here` grants nothing more.
+        // Neither does it in a plain job.
         case .credential(let id):
-            account = facts.account(of: id) ?? (job.image.isNeeded ? SharedDirectory.agentAccount : nil)
+            let isPlain: Bool =
+                facts.claims(of: id)?.contains(.admin) == true && facts.hasPlainJobs && !job.needsSandbox
+            account = facts.account(of: id) ?? (job.image.isNeeded || isPlain ? SharedDirectory.agentAccount : nil)
         case .operator: account = SharedDirectory.agentAccount
         case .pod, .queuePort, .console, .pool: account = nil
         }
-        guard let account, marks.allSatisfy({ $0.account == account && $0.owner == authority.jobOwner }) else {
+        guard let account, account != SharedDirectory.sshAccount,
+            marks.allSatisfy({ $0.account == account && $0.owner == authority.jobOwner })
+        else {
             return refused(
                 "a job in your directory (here) needs a credential that is bound to an account, and never runs as root",
                 "run coterie up as an ordinary user; or start the nodes with --shared-dir DIR, and use the key from: "
@@ -117,9 +122,10 @@ extension Authority {
 extension SharedDirectory {
     /// The error for every client other than the job's submitter.
     public func refusal(concerning subject: String) -> CoterieError {
-        CoterieError(
+        let isUnnamed: Bool = [SharedDirectory.agentAccount, SharedDirectory.sshAccount].contains(account)
+        return CoterieError(
             .notAllowed,
-            "\(subject) runs as \(account.isEmpty ? "the user of its cluster" : account), so only "
+            "\(subject) runs as \(isUnnamed ? "the user of its cluster" : account), so only "
                 + "\(owner.isEmpty ? "that user" : "the \(owner)") may do this",
             hint: "submit a job of your own")
     }

@@ -1,0 +1,29 @@
+/// How a node separates pods from its host. The raw value is gossiped, in the spare bits of another byte.
+public struct NodeIsolation: OptionSet, Hashable, Sendable {
+    public let rawValue: UInt8
+
+    public init(rawValue: UInt8) { self.rawValue = rawValue }
+
+    /// `up --like-ssh` has given the node its setting.
+    public static let runsPlainJobs: NodeIsolation = NodeIsolation(rawValue: 4)
+    /// The node takes no other pods, because its host forbids the sandbox.
+    public static let onlyPlainJobs: NodeIsolation = NodeIsolation(rawValue: 8)
+    /// All pods run as the agent's user, who is not root.
+    public static let sharesAccount: NodeIsolation = NodeIsolation(rawValue: 16)
+    /// The node has `--sandbox none`.
+    public static let unsandboxed: NodeIsolation = NodeIsolation(rawValue: 32)
+    /// `up --hosts` has started the node, which therefore hides `~/.ssh` from other people's jobs.
+    public static let hosted: NodeIsolation = NodeIsolation(rawValue: 64)
+
+    public func admits(_ pod: PodSpec) -> Bool {
+        pod.isOfPlainJob ? contains(.runsPlainJobs) : !contains(.onlyPlainJobs)
+    }
+
+    /// Why nodes do not admit the pod, as text that follows their names.
+    public static func refusal(of pod: PodSpec, byOneNode isOne: Bool) -> String {
+        pod.isOfPlainJob
+            ? "\(isOne ? "was" : "were") not given --like-ssh, which only coterie up --hosts can do"
+            : "\(isOne ? "has" : "have") no sandbox, which all but the owner's jobs need, and also those with an image, "
+                + "volumes or sidecars"
+    }
+}
