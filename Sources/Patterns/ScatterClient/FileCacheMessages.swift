@@ -70,6 +70,8 @@ package struct MountedFiles: TaggedRecord, Sendable {
     package var setup: Setup = .own
     /// The modification times that the node changed when it unpacked the files. See ``ArrivalTimes/moved``.
     package var movedTimes: [UInt64] = []
+    /// For a plain job, which gets no mount: the directories of the cache that hold the files, the lowest layer first.
+    package var layers: [String] = []
 
     package init() {}
     package static var absent: MountedFiles { MountedFiles() }
@@ -77,5 +79,6 @@ package struct MountedFiles: TaggedRecord, Sendable {
     package mutating func fields(_ field: inout FieldCoder) {
         field(1, &setup)
         field(2, &movedTimes)
+        field(3, &layers)
     }
 }

@@ -123,6 +123,7 @@ final class CommandProcess {
             "\($0.key)=\($0.value)"
         }
         (options.error, options.newSession, options.parentDeathSignal) = (.pipe, true, SIGKILL)
+        options.niceness = niceness
         return options
     }
 
@@ -138,9 +139,11 @@ final class CommandProcess {
 
     static let inherited: [String: String] = [
         "PATH": environmentVariable("PATH") ?? "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
-        "HOME": environmentVariable("HOME"), "LANG": environmentVariable("LANG") ?? "C.UTF-8",
+        "HOME": environmentVariable("HOME"),
+        "LANG": environmentVariable("LANG") ?? (PlainContainer.isCurrent ? nil : "C.UTF-8"),
     ].compactMapValues { $0 }.merging(ofLogin + ofTemplate) { $1 }
 
+    private static let niceness: Int32 = environmentVariable(ContainerSpec.nicenessVariable).flatMap { Int32($0) } ?? 0
     static let hasLoginEnvironment: Bool = environmentVariable(PodSpec.loginVariable) != nil
 
     private static var ofLogin: [(String, String)] {
@@ -150,7 +153,10 @@ final class CommandProcess {
 
     private static var ofTemplate: [(String, String)] {
         guard environmentVariable("COTERIE_INHERIT_ENV") != nil else { return [] }
-        return ChildProcess.currentEnvironment.filter { !$0.hasPrefix(ContainerSpec.ownDirectoryVariable + "=") }.map {
+        let own: [String] = [
+            ContainerSpec.ownDirectoryVariable, ContainerSpec.plainDirectoryVariable, ContainerSpec.nicenessVariable,
+        ]
+        return ChildProcess.currentEnvironment.filter { entry in !own.contains { entry.hasPrefix($0 + "=") } }.map {
             entry in
             let parts = entry.utf8.split(separator: UInt8(ascii: "="), maxSplits: 1, omittingEmptySubsequences: false)
             return (String(Substring(parts[0])), parts.count == 2 ? String(Substring(parts[1])) : "")

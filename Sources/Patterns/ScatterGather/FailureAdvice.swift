@@ -21,8 +21,23 @@ struct FailureAdvice {
                     + "--copy-files gives each leaf a plain copy")
         }
         if said.contains("Illegal seek") {
+            let file: String = PlainContainer.isCurrent ? "$TMPDIR/out" : "/tmp/out"
             lines.append(
-                "standard output is a pipe; if the program must seek in it, use: PROGRAM > /tmp/out && cat /tmp/out")
+                "standard output is a pipe; if the program must seek in it, use: PROGRAM > \(file) && cat \(file)")
+        }
+        if LoaderError.isReported(in: said) {
+            lines.append(
+                "install that library where the job runs, or name its folder with --env LD_LIBRARY_PATH=DIR; "
+                    + (PlainContainer.isCurrent
+                        ? "if the variables of your ssh login have changed, run coterie up again"
+                        : "on your own hosts, up --like-ssh gives jobs the variables of your ssh login"))
+            return lines
+        }
+        if let name = PlainContainer.shellFunctions.first(where: { name in
+            ["not found", "command not found"].contains { said.contains(": \(name): \($0)") }
+        }) {
+            lines.append(
+                "\(name) is a function of your login's bash, which /bin/sh drops; add --strict or --shell bash")
         }
         if let folder = missingFolder(in: said) {
             lines.append(

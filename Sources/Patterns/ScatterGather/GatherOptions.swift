@@ -11,7 +11,7 @@ public struct GatherRootOptions: Sendable {
     public var input: String?
     /// A directory in the pod with the job's files.
     public var files: String?
-    public var scratch = environmentVariable("TMPDIR") ?? "/tmp"
+    public var scratch = PlainContainer.directory ?? environmentVariable("TMPDIR") ?? "/tmp"
     public var node = environmentVariable("COTERIE_NODE") ?? ""
     /// A leaf that is silent for this long loses its shards, except the one that it is running: see ``SilentLeaves``.
     public var leafSilence = TimeSpan.seconds(6)
@@ -45,7 +45,7 @@ public struct GatherLeafOptions: Sendable {
     /// The specification and a directory with files, if the job is not replicated.
     public var spec: ScatterGatherSpec?
     public var files: String?
-    public var scratch = environmentVariable("TMPDIR") ?? "/tmp"
+    public var scratch = PlainContainer.directory ?? environmentVariable("TMPDIR") ?? "/tmp"
     public var name = ProgramIdentity.current.name
     public var node = environmentVariable("COTERIE_NODE") ?? ""
     /// After this long without a message from the root, the leaf connects again.

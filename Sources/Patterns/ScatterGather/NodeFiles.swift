@@ -57,6 +57,7 @@ final class NodeFiles {
             guard let answer = try await persist(in: kind), let mounted = try? MountedFiles(encoded: answer) else {
                 return nil
             }
+            if PlainContainer.isCurrent { return mounted }
             let paths: [String] = [NodeFiles.temporary, NodeFiles.home]
             if paths.allSatisfy({ (try? makeDirectory($0, mode: 0o700)) != nil }) { return mounted }
             await handle.loop.sleep(.milliseconds(200))
@@ -111,7 +112,8 @@ struct MergeDirectory {
     var variables: [String: String] = [:]
 
     init(for handle: JobHandle, scratch: String) async throws(CoterieError) {
-        let node: NodeFiles? = handle.job.fileArchives.isEmpty ? nil : NodeFiles(handle.job, handle)
+        let node: NodeFiles? =
+            handle.job.fileArchives.isEmpty || PlainContainer.isCurrent ? nil : NodeFiles(handle.job, handle)
         defer { node?.close() }
         if let node, try await node.mount(.files) != nil {
             let isCopy: Bool = try await JobFilesCopy.begin(for: handle.job, on: node, loop: handle.loop)

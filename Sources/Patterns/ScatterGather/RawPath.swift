@@ -8,12 +8,15 @@ import Transport
 /// A path as bytes. Strings do not suffice: a command may create names that are not UTF-8, and strings treat different
 /// Unicode forms of an accented letter as equal.
 struct RawPath: Hashable, Sendable {
+    /// `FICLONE`, which Swift does not import. On XFS and Btrfs, the copy shares its blocks until they are written.
+    private static let cloneRequest: UInt = 0x4004_9409
+
     /// The path as a NUL-terminated C string, for system calls.
     let c: [CChar]
 
     init(_ text: String = "") { c = Array(text.utf8CString) }
 
-    private init(c: [CChar]) { self.c = c }
+    init(c: [CChar]) { self.c = c }
 
     /// Joins two paths. If either is empty, the result is the other.
     static func / (parent: RawPath, child: RawPath) -> RawPath {
@@ -32,8 +35,11 @@ struct RawPath: Hashable, Sendable {
         (listDirectory(c, limit: limit) ?? []).map { RawPath(c: $0.rawName) }
     }
 
-    /// Removes a directory with its contents, or anything else. Follows no link.
-    func remove() { removeRecursively(c) }
+    /// Removes a directory with its contents, or anything else. Follows no link, and enters no mount, also not at this path.
+    func remove() {
+        if unlink(c) == 0 || errno == ENOENT || rmdir(c) == 0 || errno == EBUSY { return }
+        removeRecursively(c)
+    }
 
     /// Replaces the entry `name` of this directory with a hard link to `file`. The directory keeps its mode and
     /// modification time.
@@ -72,8 +78,9 @@ struct RawPath: Hashable, Sendable {
             )
             defer { for descriptor in [from, to] where descriptor >= 0 { close(descriptor) } }
             guard from >= 0, to >= 0 else { throw failure() }
-            let hasHoles: Bool = makingHoles || stamp.isSparse
-            while case let bytes = try readSome(from, at: nil, limit: hasHoles ? 4 << 10 : 256 << 10).get(),
+            let isCloned: Bool = !makingHoles && stamp.size >= 64 << 10 && ioctl(to, RawPath.cloneRequest, from) == 0
+            let hasHoles: Bool = !isCloned && (makingHoles || stamp.isSparse)
+            while !isCloned, case let bytes = try readSome(from, at: nil, limit: hasHoles ? 4 << 10 : 256 << 10).get(),
                 !bytes.isEmpty
             {
                 let isHole: Bool = hasHoles && bytes.allSatisfy { $0 == 0 }

@@ -92,7 +92,8 @@ final class DiskWatch {
             || leastFree < DiskWatch.lowBytes
                 && String(decoding: standardError, as: UTF8.self).contains(errnoText(ENOSPC))
         guard wasFull || excess != nil else { return false }
-        for (path, names) in earlier {
+        let mounts: Set<RawPath> = MountWatch().points()
+        for (path, names) in earlier where FileStamp(path)?.isDirectory == true && !mounts.contains(path) {
             for name in path.entries() where !names.contains(name) && !name.text.hasPrefix("coterie-work-") {
                 (path / name).remove()
             }
@@ -104,6 +105,7 @@ final class DiskWatch {
     /// a pod template can mount a volume there, and `--here` can mount a directory of the host.
     private static func ownDirectories(scratch: String) -> [RawPath] {
         guard isInPod else { return [] }
+        if let path = PlainContainer.temporary { return [RawPath(path)] }
         return ((isScratchShared ? [] : [scratch]) + [NodeFiles.temporary, NodeFiles.home]).map { RawPath($0) }
     }
 

@@ -102,7 +102,8 @@ package final class FileCacheSession: StoreSession {
     // MARK: - Mounting
 
     private func mount(_ job: ScatterJob, cachesSetup: Bool) async throws(CoterieError) -> MountedFiles {
-        if let blocker = caller.site.blocker ?? (cache.canMount ? nil : "this node cannot mount overlays") {
+        let isPlain: Bool = caller.pod.isOfPlainJob
+        if !isPlain, let blocker = caller.site.blocker ?? (cache.canMount ? nil : "this node cannot mount overlays") {
             try require(
                 cache.makeRoom(for: 2 * job.fileArchives.reduce(0) { $0 + $1.archiveBytes }, of: job, isInBudget: false)
             )
@@ -123,6 +124,14 @@ package final class FileCacheSession: StoreSession {
             throw CoterieError(.unavailable, "the files were evicted")
         }
         let layers: [String] = names.reversed().map(cache.disk.use)
+        guard !isPlain else {
+            // The base archive usually holds packages, which the leaf does not copy.
+            try require(
+                cache.makeRoom(for: job.chain.archive.archiveBytes + job.files.archiveBytes, of: job, isInBudget: false)
+            )
+            answer.layers = layers.reversed()
+            return answer
+        }
         let failure: CoterieError? = await withCheckedContinuation { continuation in
             caller.mount(layers) { continuation.resume(returning: $0) }
         }

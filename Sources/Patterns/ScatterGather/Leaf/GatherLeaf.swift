@@ -223,6 +223,7 @@ public final class GatherLeaf: SuppliedContainer {
     private func readJob() {
         prepare { [self] handle throws(CoterieError) in
             var job: ScatterJob = try await handle.outline()
+            job.spec.preferLoginVariables()
             job.spec.limitThreads()
             change { $0.jobRead(job) }
         }

@@ -15,6 +15,8 @@ struct MemoryFiles: Sendable {
 
     /// Takes the snapshot. Blocks.
     init() {
+        // The mounts of a plain job are the host's.
+        guard !PlainContainer.isCurrent else { return }
         let mounts: [(point: String, isWritableMemory: Bool)] = MemoryFiles.mounts()
         let points: Set<RawPath> = Set(mounts.map { RawPath($0.point) })
         var pending: [RawPath] = mounts.filter { $0.isWritableMemory && !$0.point.hasPrefix("/run/coterie/") }

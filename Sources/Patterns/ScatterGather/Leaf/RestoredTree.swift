@@ -30,6 +30,8 @@ struct RestoredTree {
     private(set) var lastChange: Int64 = 0
     /// Makes Python's cached bytecode safe to keep between shards. If nil, bytecode is removed like any other new file.
     var bytecode: PythonBytecode?
+    /// The absolute paths of mount points, which are never entered: see ``MountWatch``.
+    var mounts: Set<RawPath> = []
 
     private let originals: RawPath
     /// The overlay's list of changes; nil if the files are this leaf's own copies.
@@ -69,7 +71,9 @@ struct RestoredTree {
             let untouched: RawPath? = entries.keys.first { !changed.contains($0) }
             if untouched.map({ FileStamp(top / folder / $0) != nil }) ?? true { return changed }
         }
-        return Set((top / folder).entries()).union(entries.keys)
+        let names: Set<RawPath> = Set((top / folder).entries()).union(entries.keys)
+        guard !mounts.isEmpty else { return names }
+        return mounts.contains(top) ? [] : names.filter { !mounts.contains(top / folder / $0) }
     }
 
     // MARK: - Before the first shard

@@ -3,6 +3,7 @@
 import Glibc
 import JobFiles
 import Model
+import ScatterClient
 import Wire
 
 struct SetupResult: Sendable {
@@ -12,6 +13,9 @@ struct SetupResult: Sendable {
     /// An upper bound on the size of the archive.
     private(set) var bytes = 4_096
     private var details: SetupDetails
+    private var top: RawPath = RawPath(NodeFiles.top)
+    /// Without an overlay, all entries count as changed.
+    private var isOverlay: Bool = true
 
     /// Lists the setup's changes. Blocks. Throws if an archive cannot hold the changes.
     /// - Parameter variables: the variables that the setup has exported.
@@ -23,16 +27,28 @@ struct SetupResult: Sendable {
         bytes += 4_096 + content.count
     }
 
+    /// Lists the result of a plain job's setup. Each of its leaves works at another path, which the files of most setups
+    /// would not survive. So this throws unless the result is the Python client's, whose packages can be moved.
+    init(ofPlain workspace: Workspace) throws(CoterieError) {
+        guard RawPath(workspace.directory).entries() == [LinkedLayers.clientFolder], workspace.exported.isEmpty else {
+            throw CoterieError(.failed, "with up --like-ssh, each leaf works at another path")
+        }
+        details = SetupDetails(variables: [:])
+        top = RawPath(workspace.top)
+        isOverlay = false
+        try append(RawPath(FileCacheService.workDirectory), .directory, mode: 0o755, modified: nil)
+        try add(RawPath(FileCacheService.workDirectory), depth: 1)
+    }
+
     private mutating func add(_ folder: RawPath, depth: Int) throws(CoterieError) {
-        let top: RawPath = RawPath(NodeFiles.top)
         let originals: RawPath = RawPath(NodeFiles.originals)
         guard depth < SetupResult.depthLimit, access((top / folder).c, R_OK | X_OK) == 0 else {
             throw CoterieError(.failed, "cannot read \(folder.text.debugDescription)")
         }
-        let changed: Set<RawPath> = Set((RawPath(NodeFiles.changes) / folder).entries())
         let present: Set<RawPath> = Set((top / folder).entries())
+        let changed: Set<RawPath> = isOverlay ? Set((RawPath(NodeFiles.changes) / folder).entries()) : present
         let shipped: [RawPath] =
-            FileStamp(originals / folder)?.isDirectory == true ? (originals / folder).entries() : []
+            isOverlay && FileStamp(originals / folder)?.isDirectory == true ? (originals / folder).entries() : []
         for name in shipped where !present.contains(name) {
             try append(folder / name, TreeWriter.removalKind, mode: 0, modified: nil)
         }
@@ -63,7 +79,7 @@ struct SetupResult: Sendable {
             throw CoterieError(.failed, "the name of \(path.text.debugDescription) is not UTF-8")
         }
         let entry = TarEntry(path: path.text, kind: kind, mode: mode & 0o777, modified: modified)
-        files.append(TreeFile(entry: entry, source: .path(NodeFiles.top + "/" + path.text)))
+        files.append(TreeFile(entry: entry, source: .path((top / path).text)))
         bytes += 4_096 + path.c.count
     }
 }

@@ -5,11 +5,6 @@ import Model
 import ScatterJobs
 
 extension ScatterGatherSpec {
-    private static let threadVariables: [String] = [
-        "OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "GOTO_NUM_THREADS", "MKL_NUM_THREADS", "BLIS_NUM_THREADS",
-        "VECLIB_MAXIMUM_THREADS", "NUMEXPR_NUM_THREADS", "NUMBA_NUM_THREADS", "RAYON_NUM_THREADS",
-    ]
-
     /// Tells the commands of a job with a CPU limit how many threads to use. The job's own variables stay, and so do those that the
     /// leaf's container has from its template or image.
     mutating func limitThreads() {

@@ -36,6 +36,7 @@ final class Workspace: @unchecked Sendable {
     private var neighbours: [RestoredTree] = []
     /// Detects writes to the parts of the working directory that are not restored after each shard.
     private var watch: DirectoryWatch
+    private let mountWatch: MountWatch = MountWatch()
     private var placed: (path: RawPath, stamp: FileStamp?)?
     private var arriving: RawPath?
 
@@ -91,6 +92,14 @@ final class Workspace: @unchecked Sendable {
         try add(file.entry.path, isExecutable: file.entry.mode & 0o111 != 0, bytes, isLast: true)
     }
 
+    /// Takes the files of a plain job from the node's cache. Call ``furnish()`` afterwards.
+    func link(_ files: MountedFiles) throws(CoterieError) {
+        let layers = try LinkedLayers(files.layers, originals: RawPath(originals), work: work)
+        tree = RestoredTree(work, originals: RawPath(originals), sparing: layers.shared)
+        tree.bytecode = PythonBytecode()
+        times = ArrivalTimes(moved: files.movedTimes)
+    }
+
     /// Fills the working directory from ``originals``, the untouched copy of the shipped files.
     func furnish() throws(CoterieError) { _ = try tidy() }
 
@@ -103,6 +112,7 @@ final class Workspace: @unchecked Sendable {
 
     /// Records the directory, as the setup has left it, as the state that every shard starts with.
     func keepChanges() throws(CoterieError) {
+        tree.mounts = mountWatch.points()
         try tree.keepChanges(.kept)
         watch = DirectoryWatch(work, roots: Array(tree.kept))
         watch.written()
@@ -114,6 +124,7 @@ final class Workspace: @unchecked Sendable {
     /// - Parameter variables: the environment of the job's commands.
     func keepEverything(variables: [String: String]) throws(CoterieError) {
         guard let notes else { preconditionFailure("a strict workspace has begun strictly") }
+        tree.mounts = mountWatch.points()
         try tree.keepChanges(.restored)
         let store: String = isOverlay ? NodeFiles.originals : notes + "/top"
         try makeDirectory(store, mode: 0o700)
@@ -188,20 +199,26 @@ final class Workspace: @unchecked Sendable {
     /// Restores the known state. Returns the files that the shard has written outside of ``output``.
     func tidy() throws(CoterieError) -> [RawPath] {
         var discarded: [RawPath] = []
+        tree.mounts = mountWatch.points()
+        for index in neighbours.indices { neighbours[index].mounts = tree.mounts }
         if let placed, let stamp = FileStamp(work / placed.path) {
             if placed.stamp.map(stamp.isWritten(since:)) ?? true { discarded.append(placed.path) }
             (work / placed.path).remove()
         }
         placed = nil
-        for path in [directory, output] {
+        // Scripts for batch systems often end by removing `$TMPDIR`.
+        for case let path? in [directory, output, PlainContainer.temporary] where !tree.mounts.contains(RawPath(path)) {
             let stamp = FileStamp(RawPath(path))
             if stamp?.isDirectory != true {
                 unlink(path)
                 try makeDirectory(path, mode: 0o755)
             }
-            if stamp?.mode != S_IFDIR | 0o755 { chmod(path, 0o755) }
+            let mode: mode_t = path == PlainContainer.temporary ? 0o700 : 0o755
+            if stamp?.mode != S_IFDIR | mode { chmod(path, mode) }
         }
-        for name in RawPath(output).entries() { (RawPath(output) / name).remove() }
+        for name in RawPath(output).entries() where !tree.mounts.contains(RawPath(output)) {
+            (RawPath(output) / name).remove()
+        }
         discarded += try tree.restore() + watch.written()
         for cache in watch.pythonCaches { tree.bytecode?.requireSourceHashes(in: work / cache) }
         for index in neighbours.indices { _ = try neighbours[index].restore() }

@@ -24,13 +24,15 @@ struct WorkspacePreparation {
 
     func run() async throws(CoterieError) -> Outcome {
         let hasOwnHome: Bool = job.spec.cacheSetup && job.spec.setup != nil
-        // Only an overlay can tell what a setup has changed.
-        let cachesSetup: Bool = hasOwnHome && !job.spec.copyFiles
+        // Only an overlay can tell what a setup has changed. For plain jobs, see ``SetupResult/init(ofPlain:)``.
+        let isPlain: Bool = PlainContainer.isCurrent
+        let cachesSetup: Bool = hasOwnHome && !job.spec.copyFiles && !(isPlain && job.baseFiles.isEmpty)
         let node: NodeFiles? = job.fileArchives.isEmpty && !hasOwnHome ? nil : NodeFiles(job, handle)
         defer { node?.close() }
         var mounted: MountedFiles? = try await node?.mount(cachesSetup ? .cachedSetup : .files)
         while let node, let files = mounted, files.setup == .wanted {
-            let workspace = try Workspace(mounted: files, includingHome: true)
+            let workspace =
+                isPlain ? try await copyFiles(node, from: files) : try Workspace(mounted: files, includingHome: true)
             try await beginStrictly(in: workspace)
             let before: MemoryFiles = await memoryFiles()
             if let failure = try await runSetup(in: workspace) { return failure }
@@ -50,7 +52,9 @@ struct WorkspacePreparation {
             }
         }
         let workspace: Workspace
-        if let node, let mounted, try await JobFilesCopy.begin(for: job, on: node, loop: handle.loop) {
+        if isPlain {
+            workspace = try await copyFiles(node, from: job.spec.copyFiles ? nil : mounted)
+        } else if let node, let mounted, try await JobFilesCopy.begin(for: job, on: node, loop: handle.loop) {
             workspace = try Workspace(mounted: mounted, includingHome: hasOwnHome, isCopy: true)
             try await furnish(workspace, node)
         } else if let mounted, !job.spec.copyFiles {
@@ -85,11 +89,17 @@ struct WorkspacePreparation {
 
     private func memoryFiles() async -> MemoryFiles { await handle.loop.blocking { MemoryFiles() } }
 
-    private func copyFiles(_ node: NodeFiles?) async throws(CoterieError) -> Workspace {
+    /// - Parameter cached: the files that the node has unpacked for a plain job; nil to unpack them here.
+    private func copyFiles(_ node: NodeFiles?, from cached: MountedFiles? = nil) async throws(CoterieError) -> Workspace
+    {
         let workspace: Workspace
         do throws(CoterieError) {
             workspace = try Workspace(scratch: options.scratch)
-            for archive in job.fileArchives {
+            if let cached {
+                try await handle.loop.blocking { Result { () throws(CoterieError) in try workspace.link(cached) } }
+                    .get()
+            }
+            for archive in job.fileArchives where cached == nil {
                 workspace.times = try await handle.unpack(archive, into: workspace.originals)
             }
         } catch { throw try await reported(error, to: node) }
@@ -159,7 +169,10 @@ struct WorkspacePreparation {
 
     private func sendResult(of workspace: Workspace, to node: NodeFiles) async throws(CoterieError) {
         let result = try await handle.loop.blocking {
-            Result { () throws(CoterieError) in try SetupResult(variables: workspace.exported) }
+            Result { () throws(CoterieError) in
+                try PlainContainer.isCurrent
+                    ? SetupResult(ofPlain: workspace) : SetupResult(variables: workspace.exported)
+            }
         }.get()
         try await node.send(.beginResult, bytes: result.bytes)
         let reader = TreeReader(result.files)
