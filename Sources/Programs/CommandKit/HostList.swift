@@ -81,8 +81,11 @@ package struct HostList: Equatable, Sendable {
     package private(set) var entries: [Entry] = []
     /// How often the setting `--login-env` was turned on or off. Of two copies, the higher number wins.
     package private(set) var settingRevision: Int64 = 0
+    /// The same for `--like-ssh`.
+    package private(set) var likeSSHRevision: Int64 = 0
 
     package var hasLoginEnvironment: Bool { !settingRevision.isMultiple(of: 2) }
+    package var isLikeSSH: Bool { !likeSSHRevision.isMultiple(of: 2) }
 
     package init(cluster: String, mark: String) {
         self.cluster = cluster
@@ -92,6 +95,7 @@ package struct HostList: Equatable, Sendable {
     package init(_ document: JSONValue) throws(CoterieError) {
         self.init(cluster: document.string("cluster"), mark: document.string("mark"))
         settingRevision = min(document.int("revision"), Int64.max / 2)
+        likeSSHRevision = min(document.int("likeSshRevision"), Int64.max / 2)
         for item in document.list("hosts") {
             let entry: Entry = try Entry(item)
             guard entry.id.flatMap({ NodeID(text: $0) }) != nil else {
@@ -102,14 +106,18 @@ package struct HostList: Equatable, Sendable {
     }
 
     package var document: JSONValue {
-        let plain: JSONValue = [
+        var plain: JSONValue = [
             "cluster": .string(cluster), "mark": .string(mark), "hosts": .array(entries.map(\.document)),
         ]
+        if likeSSHRevision > 0 {
+            plain = plain.adding("likeSshRevision", .int(likeSSHRevision)).adding("likeSsh", .bool(isLikeSSH))
+        }
         guard settingRevision > 0 else { return plain }
         return plain.adding("revision", .int(settingRevision)).adding("loginEnv", .bool(hasLoginEnvironment))
     }
 
     package mutating func setLoginEnvironment(_ isOn: Bool) { if isOn != hasLoginEnvironment { settingRevision += 1 } }
+    package mutating func setLikeSSH(_ isOn: Bool) { if isOn != isLikeSSH { likeSSHRevision += 1 } }
 
     package subscript(id: String?) -> Entry? { entries.first { $0.id == id } }
 
@@ -118,6 +126,7 @@ package struct HostList: Equatable, Sendable {
         guard other.mark == mark else { return }
         for entry in other.entries { add(entry) }
         settingRevision = max(settingRevision, other.settingRevision)
+        likeSSHRevision = max(likeSSHRevision, other.likeSSHRevision)
     }
 
     /// Stores the entry of a node, in a new revision if it has changed. Ignores an entry without an id.

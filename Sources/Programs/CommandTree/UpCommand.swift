@@ -33,7 +33,7 @@ struct UpCommand: ParsableCommand {
             it stops, and its nodes start again with their hosts. On another machine, naming one of its hosts is enough.
 
             coterie up
-            coterie up --detach --hosts lab1,lab2,lab3 --workers laptop
+            coterie up --detach --hosts lab1,lab2,lab3 --workers laptop --like-ssh
             coterie up --detach --name shop --nodes 5 --data ./shop
             coterie up --config cluster-configs/local.yaml
             """)
@@ -52,11 +52,14 @@ struct UpCommand: ParsableCommand {
     var data: String?
     @Option(
         help:
-            "A YAML file with the keys name, nodes, hosts, workers, data, sandbox, cores, job-storage, shared-dir, cdi-dir, gpu, tag, login-env, http, http-users, queue, queue-users, log-level, log-format."
+            "A YAML file with the keys name, nodes, hosts, workers, data, sandbox, cores, nice, job-storage, shared-dir, cdi-dir, gpu, tag, like-ssh, login-env, http, http-users, queue, queue-users, log-level, log-format."
     )
     var config: String?
     @Option(help: "How pods are isolated: auto, namespaces or none.") var sandbox: String?
     @Option(help: "How many cores the nodes share (default: those that this process may use).") var cores: String?
+    @Option(
+        help: ArgumentHelp("The niceness of the commands of scatter jobs, from 0 to 19 (default 0).", valueName: "n"))
+    var nice: String?
     @Option(help: ArgumentHelp("Each node's budget for job data (default: a quarter of its disk).", valueName: "size"))
     var jobStorage: String?
     @OptionGroup var host: SharingFlags
@@ -64,7 +67,9 @@ struct UpCommand: ParsableCommand {
         inversion: .prefixedNo, help: "On hosts: whether nodes start again after a reboot (default: as before, or yes)."
     )
     var autostart: Bool?
-    @Flag(help: "On hosts: your jobs get the PATH and the writable home of your ssh login, from now on.")
+    @Flag(help: "On hosts: your jobs run as under ssh HOST, as plain processes with its variables, from now on.")
+    var likeSsh: Bool = false
+    @Flag(help: "On hosts: your sandboxed jobs get the PATH and the writable home of your ssh login, from now on.")
     var loginEnv: Bool = false
     @Option(help: ArgumentHelp("On hosts: a setting that returns to its default, such as cores.", valueName: "setting"))
     var unset: [String] = []
@@ -78,7 +83,7 @@ struct UpCommand: ParsableCommand {
     static let keys: [String: ValueKind] = SharingFlags.keys.merging(ownKeys) { $1 }
     private static let ownKeys: [String: ValueKind] = [
         "name": .string, "nodes": .integer, "data": .string, "cluster": .string, "cores": .integer,
-        "job-storage": .size,
+        "job-storage": .size, "nice": .integer, "like-ssh": .choice(["on", "off"]),
         "sandbox": .choice(SandboxMode.allCases.map(\.rawValue)), "tag": .strings,
         "hosts": .strings, "workers": .strings, "login-env": .choice(["on", "off"]),
         "http": .choice(["on", "off"]), "http-users": .choice(["owner", "local"]), "queue": .choice(["on", "off"]),
@@ -104,12 +109,14 @@ struct UpCommand: ParsableCommand {
             name: name?.value,
             data: settings.text("data", flag: data, variable: "COTERIE_DATA").map { absolutePath($0.value) },
             nodes: nodes, detach: detach,
-            hasSettings: sandbox != nil || cores != nil || jobStorage != nil || !host.isEmpty || config != nil
+            hasSettings: sandbox != nil || cores != nil || nice != nil || jobStorage != nil || !host.isEmpty
+                || config != nil
                 || environment("COTERIE_CONFIG") != nil)
         if let mode: SandboxMode = try settings.choice("sandbox", flag: sandbox) {
             wish.flags += ["--sandbox", mode.rawValue]
         }
         if let count: Int = try settings.cores(flag: cores) { wish.flags += ["--cores", String(count)] }
+        if let value: Int = try settings.niceness(flag: nice) { wish.flags += ["--nice", String(value)] }
         if let size: Int = try settings.jobStorage(flag: jobStorage) { wish.flags += ["--job-storage", String(size)] }
         wish.flags += host.words(settings)
         for key in ["log-level", "log-format", "http-users", "queue-users"] {
@@ -148,14 +155,19 @@ struct UpCommand: ParsableCommand {
         let members: [SSHHost] = try list("hosts", hosts)
         let workers: [SSHHost] = try list("workers", self.workers)
         let all: [SSHHost] = members + workers
-        let configured: Bool? = settings.text("login-env", flag: nil, variable: nil).map { $0.value == "on" }
-        let loginEnvironment: Bool? = loginEnv ? true : unset.contains("login-env") ? false : configured
+        func choice(_ key: String, flag: Bool) -> Bool? {
+            flag
+                ? true
+                : unset.contains(key) ? false : settings.text(key, flag: nil, variable: nil).map { $0.value == "on" }
+        }
+        let loginEnvironment: Bool? = choice("login-env", flag: loginEnv)
+        let isLikeSSH: Bool? = choice("like-ssh", flag: likeSsh)
         let isLocal: Bool = wish.nodes != nil || ClusterRegistry.read().contains { $0.name == wish.name }
         let isHosted: Bool = !isLocal && wish.name.flatMap(HostedCluster.named) != nil
         guard !all.isEmpty || HostsRecord.names.contains(wish.name ?? "") || isHosted else {
-            guard autostart == nil, loginEnvironment == nil, unset.isEmpty, lost.isEmpty else {
+            guard autostart == nil, loginEnvironment == nil, isLikeSSH == nil, unset.isEmpty, lost.isEmpty else {
                 throw CoterieError(
-                    .badInput, "--autostart, --login-env, --unset and --lost are for a cluster on hosts",
+                    .badInput, "--autostart, --like-ssh, --login-env, --unset and --lost are for a cluster on hosts",
                     hint: "name it with --name, or one of its hosts with --hosts")
             }
             return nil
@@ -177,6 +189,6 @@ struct UpCommand: ParsableCommand {
         return HostsUp.Wish(
             name: name, hosts: members, workers: workers, lost: try lost.flatMap(SSHHost.list), data: wish.data,
             flags: try AgentFlags(setting: wish.flags, unsetting: unset), autostart: autostart,
-            loginEnvironment: loginEnvironment, detach: detach)
+            loginEnvironment: loginEnvironment, isLikeSSH: isLikeSSH, detach: detach)
     }
 }

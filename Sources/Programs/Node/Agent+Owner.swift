@@ -10,14 +10,37 @@ import ScatterJobs
 import Transport
 
 extension Agent {
-    /// The directory that `up --hosts` has made for this node; nil for other nodes.
-    private var hostedDirectory: String? {
-        let parent: String = directory.path + "/.."
-        return access(parent + "/made-by-up", F_OK) == 0 ? parent : nil
+    var isolation: NodeIsolation {
+        var isolation: NodeIsolation = []
+        if pods.ssh.login != nil, pods.runtime != nil {
+            isolation = pods.refusal == nil ? .runsPlainJobs : [.runsPlainJobs, .onlyPlainJobs]
+        }
+        if geteuid() != 0 { isolation.insert(.sharesAccount) }
+        if options.sandbox == .none { isolation.insert(.unsandboxed) }
+        if hostedDirectory != nil { isolation.insert(.hosted) }
+        return isolation
+    }
+
+    /// Applies what `up --like-ssh` has recorded since the last call.
+    func followLogin() {
+        if pods.ssh.refresh() {
+            if let gpus = gpuWatch.startOver() { offer(gpus) }
+            input(.cannotEnforce(pods.unenforced))
+            tellHealth()
+        }
+        if isolation != core.isolation { input(.isolation(isolation)) }
     }
 
     func ownerAccess(of pod: PodSpec) -> OwnerAccess {
         let job: ScatterJob? = core.scatterJob(ofPod: pod.name)
+        if pod.isOfPlainJob {
+            guard var login = pods.ssh.login else { return OwnerAccess() }
+            // The leaf sets these for `--cpus`, unless its container has them.
+            if let job, job.spec.resources.cpuMilli > 0, pod.name != ScatterPods.rootName(job.id) {
+                for name in ScatterGatherSpec.threadVariables { login.variables[name] = nil }
+            }
+            return OwnerAccess(login)
+        }
         let isOwners: Bool = job.map { core.isAdministrator(jobOwner: $0.owner) } ?? false
         let hosted: String? = hostedDirectory
         var access: OwnerAccess = OwnerAccess()
@@ -39,25 +62,16 @@ extension Agent {
         return access
     }
 
-    /// What a login with this role can read on this node's host; nil if its code runs under no person's account.
+    var joinWarning: String? {
+        guard core.hasPlainJobs else { return nil }
+        return "the cluster has up --like-ssh, so a node that joins with this token does not run the owner's jobs "
+            + "(add it with up --hosts, or turn that off with up --unset like-ssh)"
+    }
+
+    /// What a login with this role can do on the hosts; nil if its code runs under no person's account.
     func exposure(to role: Role) -> String? {
-        guard role.claims.contains(where: { [.jobs, .pods, .admin].contains($0) }) else { return nil }
-        if core.options.hasContainerWorkers {
-            return "the jobs of this login can read the cluster's key, and so control the cluster"
-        }
-        guard geteuid() != 0 else { return nil }
-        let user: String = getpwuid(geteuid()).map { String(cString: $0.pointee.pw_name) } ?? "\(geteuid())"
-        let runs: String = "the jobs of this login run as the user \(user) on the nodes, and can"
-        guard options.sandbox != .none else {
-            return "\(runs) read and change all files of that user, including ~/.ssh and the cluster's keys"
-        }
-        if role == .admin, core.hasLoginEnvironment {
-            return "\(runs) change the home directory of that user, so this login equals a shell on the hosts"
-        }
-        let hidesKeys: Bool = hostedDirectory != nil && (role == .runner || role != .admin && core.hasLoginEnvironment)
-        return "\(runs) read every file that this user can, such as ~/.aws, ~/.netrc and the shell's history. "
-            + (hidesKeys
-                ? "Only ~/.ssh and Coterie's own keys are hidden"
-                : "This login can also read ~/.ssh. Only Coterie's own keys are hidden")
+        guard geteuid() != 0 else { return core.exposure(to: role, user: nil) }
+        return core.exposure(
+            to: role, user: getpwuid(geteuid()).map { String(cString: $0.pointee.pw_name) } ?? "\(geteuid())")
     }
 }

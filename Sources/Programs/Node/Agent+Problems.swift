@@ -29,7 +29,7 @@ extension Agent {
         followFlows()
         // Look for `nft` at the same paths as `coterie-init` does.
         let isMissing: Bool = !["/usr/sbin/nft", "/sbin/nft"].contains { (path: String) in access(path, X_OK) == 0 }
-        let lacksNftables: Bool = isMissing && options.sandbox != .none
+        let lacksNftables: Bool = isMissing && core.isolation.isDisjoint(with: [.unsandboxed, .onlyPlainJobs])
         if lacksNftables != core.lacksNftables { input(.lacksNftables(lacksNftables)) }
     }
 }

@@ -45,7 +45,8 @@ extension Agent {
 
     /// Tells the core whether this host is fit for pods.
     func tellHealth() {
-        let ailment: Ailment? = disk.isLow ? .diskFull : pods.refusal != nil && options.runsPods ? .noSandbox : nil
+        let takesNone: Bool = pods.refusal != nil && options.runsPods && !isolation.contains(.runsPlainJobs)
+        let ailment: Ailment? = disk.isLow ? .diskFull : takesNone ? .noSandbox : nil
         guard ailment != toldAilment else { return }
         if ailment == .diskFull {
             log(.warning, "the disk of \(directory.path) is full, so this node gets no new pods")

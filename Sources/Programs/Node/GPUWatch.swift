@@ -23,20 +23,27 @@ final class GPUWatch {
     func look(then: @escaping (GPUInventory) -> Void) {
         guard let find, loop.now >= nextLook else { return }
         nextLook = .distantFuture
-        loop.blocking(find) { [self] found in
+        loop.blocking(find) { [self, before = known] found in
             nextLook = loop.now + GPUWatch.interval
-            guard found != known, found.contains(known) else { return }
+            guard known == before, found != known, found.contains(known) else { return }
             known = found
             then(found)
         }
     }
+
+    /// Finds the GPUs at once, even if they are fewer now; nil if they have not changed.
+    func startOver() -> GPUInventory? {
+        guard let found = find?(), found != known else { return nil }
+        known = found
+        return found
+    }
 }
 
 extension Agent {
-    func lookForGPUs() {
-        gpuWatch.look { [weak self] found in
-            self?.pods.use(found)
-            self?.input(.gpus(count: found.names.count, vendor: found.vendor))
-        }
+    func lookForGPUs() { gpuWatch.look { [weak self] in self?.offer($0) } }
+
+    func offer(_ gpus: GPUInventory) {
+        pods.use(gpus)
+        input(.gpus(count: gpus.names.count, vendor: gpus.vendor))
     }
 }

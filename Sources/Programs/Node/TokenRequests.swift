@@ -105,7 +105,7 @@ extension Agent {
         let addresses = contacts
         let clusterKey = keys.keyring.newest
         let binding: [String] = order["account"]?.stringValue.map { [Credential.accountPrefix + $0] } ?? []
-        let warning: String? = kind == .login ? role.flatMap(exposure) : nil
+        let warning: String? = kind == .login ? role.flatMap(exposure) : joinWarning
         create(name: "\(kind.rawValue)-token", allow: [grant] + binding, lifetime: lifetime) { created in
             answer(
                 created.flatMap { record, key in

@@ -83,6 +83,9 @@ package struct AgentCommand: ParsableCommand {
     @Option(help: "The most processes and threads of one pod (default 4096).") var podProcesses: String?
     @Option(help: "How many cores pods and shards share (default: those that the agent may use).") package var cores:
         String?
+    @Option(
+        help: ArgumentHelp("The niceness of the commands of scatter jobs, from 0 to 19 (default 0).", valueName: "n"))
+    var nice: String?
     @Option(help: "debug, info, warning or error (default info). coterie log-level changes it later.") var logLevel:
         String?
     @Option(help: "How each line of the log is written: text (default) or json.") var logFormat: String?
@@ -117,7 +120,7 @@ package struct AgentCommand: ParsableCommand {
         "queue-users": .choice(AgentOptions.QueueUsers.allCases.map(\.rawValue)),
         "tag": .strings, "sandbox": .choice(SandboxMode.allCases.map(\.rawValue)),
         "pods-on-exit": .choice(AgentOptions.PodsOnExit.allCases.map(\.rawValue)),
-        "pod-network": .string, "pod-processes": .integer, "cores": .integer,
+        "pod-network": .string, "pod-processes": .integer, "cores": .integer, "nice": .integer,
         "key": .string,
         "log-level": .choice(LogLevel.allCases.map(\.rawValue)),
         "log-format": .choice(AgentLog.Format.allCases.map(\.rawValue)), "dead-voter-grace": .duration,
@@ -298,6 +301,7 @@ package struct AgentCommand: ParsableCommand {
             options.podProcesses = count
         }
         options.cores = try settings.cores(flag: cores)
+        options.niceness = try settings.niceness(flag: nice) ?? 0
     }
 
     /// Reads the addresses that the node binds and advertises, and returns the interface that they follow, if any. The

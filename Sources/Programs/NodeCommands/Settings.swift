@@ -92,6 +92,14 @@ extension Settings {
         return count
     }
 
+    package func niceness(flag: String?) throws(CoterieError) -> Int? {
+        guard let (text, origin) = text("nice", flag: flag) else { return nil }
+        guard let value = Int(text), (0...19).contains(value) else {
+            throw CoterieError(.badInput, "\(origin) \(text): from 0 to 19, the lowest priority, are possible")
+        }
+        return value
+    }
+
     package func jobStorage(flag: String?) throws(CoterieError) -> Int? {
         guard let (text, origin) = text("job-storage", flag: flag) else { return nil }
         guard let size = ByteSize.parse(text), size >= 32 << 20 else {

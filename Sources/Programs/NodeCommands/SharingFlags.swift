@@ -49,12 +49,15 @@ package struct SharingFlags: ParsableArguments {
                 .badInput, "shared-dir /: root cannot share the whole host", hint: "list directories, such as /home")
         }
         options.sharedDirectories = shared
-        // Offer no GPUs without a sandbox: pods then see all devices, so no GPU could be reserved for one pod.
-        guard options.sandbox != .none, !gpus.contains("none") else { return }
-        let find: @Sendable () -> GPUInventory = {
+        guard !gpus.contains("none") else { return }
+        let find: @Sendable () -> GPUInventory = { [sandbox = options.sandbox, data = options.dataDirectory] in
+            let login: SSHLogin? = SSHLogin(inDataDirectory: data)
+            // Without a sandbox, pods see all devices, so no GPU can be reserved. Only `up --like-ssh` accepts that.
+            guard sandbox != .none || login != nil else { return GPUInventory() }
             var found: GPUInventory = GPUDiscovery.find(in: cdi.isEmpty ? GPUDiscovery.standardDirectories : cdi) {
                 try ConfigurationFile.document(file: $0, text: $1)
             }
+            found.keep(visibleWith: login?.variables ?? [:])
             if !gpus.isEmpty { found.keep(gpus) }
             return found
         }

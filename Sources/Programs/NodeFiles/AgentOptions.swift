@@ -68,6 +68,8 @@ public struct AgentOptions: Sendable {
     public var podProcesses: Int?
     /// Overrides the detected number of cores.
     public var cores: Int?
+    /// See ``PodRuntimeOptions/niceness``.
+    public var niceness: Int = 0
     /// See ``PodRuntimeOptions/sharedDirectories``.
     public var sharedDirectories: [String] = []
     public var gpus: GPUInventory = GPUInventory()
@@ -163,6 +165,7 @@ extension PodRuntimeOptions {
         numbersFile = directory.podNumbersPath
         workerImage = options.tags[ContainerWorkers.imageTag].map { ($0, options.imageVariables) }
         processLimit = options.podProcesses ?? processLimit
+        niceness = options.niceness
         (sharedDirectories, gpus) = (options.sharedDirectories, options.gpus)
     }
 }

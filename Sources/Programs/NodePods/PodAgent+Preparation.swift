@@ -34,7 +34,7 @@ extension PodAgent {
     }
 
     private func obstacle(toStarting pod: PodSpec) -> PodPreparation? {
-        guard refusal == nil, let runtime else {
+        guard refusal == nil || pod.isOfPlainJob, let runtime else {
             return .refused(reason: "SandboxRefused", message: refusal?.description ?? "this node runs no pods")
         }
         // A container can restart in another image, if its tag was pushed again.
@@ -60,7 +60,7 @@ extension PodAgent {
 
     private func localized(_ pinned: PodSpec, _ record: PodRecord, _ holders: HolderIDs) -> PodSpec {
         var spec: PodSpec = volumes.resolving(pinned)
-        spec.address = options.sandbox == .none ? nil : record.address
+        spec.address = options.sandbox == .none || spec.isOfPlainJob ? nil : record.address
         let waived: UnenforcedResources = waivedLimits?(record) ?? []
         func localize(_ containers: inout [ContainerSpec]) {
             for i in containers.indices {

@@ -18,6 +18,7 @@ package final class PodAgent {
     package private(set) var runtime: PodRuntime?
     /// Why this node cannot run pods; nil if it can.
     package private(set) var refusal: CoterieError?
+    package var ssh: SSHLoginWatch
     private var isProbed = false
     /// Whether this node has the current state of the cluster, and not merely that from its disk.
     private var isCurrent: Bool = false
@@ -50,9 +51,9 @@ package final class PodAgent {
     /// node.
     package var waivedLimits: ((PodRecord) -> UnenforcedResources)?
 
-    /// What this agent cannot enforce because it is not root.
+    /// What this agent cannot enforce because it is not root, or is root on a host of `up --like-ssh`, such as a container.
     package var unenforced: UnenforcedResources {
-        guard geteuid() != 0, let runtime else { return [] }
+        guard geteuid() != 0 || ssh.login != nil, let runtime else { return [] }
         let cpu: UnenforcedResources = runtime.enforcesCPU ? [] : .cpu
         return cpu.union(runtime.enforcesMemory ? [] : .memory)
     }
@@ -84,6 +85,7 @@ package final class PodAgent {
         seals: SecretSeals
     ) throws(CoterieError) {
         self.seals = seals
+        ssh = SSHLoginWatch(dataDirectory: directory.path)
         self.loop = loop
         machine = PodMachine(node: directory.id, leases: PodLeases(showsPods: true))
         reporter = PodReporter(loop: loop)
@@ -164,7 +166,9 @@ package final class PodAgent {
             self.isProbed = true
             self.runtime?.sandboxReport = report
             self.refusal = report.refusal
-            if let refusal = report.refusal { self.onLog?(.warning, "no pods on this node: \(refusal)") }
+            if let refusal = report.refusal {
+                self.onLog?(.warning, "no \(ssh.login == nil ? "" : "sandboxed ")pods on this node: \(refusal)")
+            }
             if self.hasTakenOver { self.input(.begin) }
         }
     }

@@ -102,6 +102,8 @@ struct NodeIdentity: HostMessage {
     var hasMoved: Bool = false
     /// The agent still uses such an address.
     var hasStaleAddress: Bool = false
+    /// The node has an ``SSHLogin``.
+    var isLikeSSH: Bool = false
 
     mutating func fields(_ field: inout MessageFields) {
         field("directory", &directory)
@@ -120,6 +122,7 @@ struct NodeIdentity: HostMessage {
         field("peers", &peers)
         field("moved", &hasMoved)
         field("staleAddress", &hasStaleAddress)
+        field("likeSsh", &isLikeSSH)
     }
 }
 
@@ -133,6 +136,7 @@ struct HostFacts: HostMessage {
     var path: String = ""
     /// The programs that a job without the login environment would find elsewhere than this session.
     var otherPrograms: [String] = []
+    var isRoot: Bool = false
 
     mutating func fields(_ field: inout MessageFields) {
         field("left", &left)
@@ -140,7 +144,15 @@ struct HostFacts: HostMessage {
         field("notes", &notes)
         field("path", &path)
         field("otherPrograms", &otherPrograms)
+        field("root", &isRoot)
     }
+}
+
+struct PlainNodesAnswer: HostMessage {
+    /// The names of the living nodes that run no plain jobs.
+    var others: [String] = []
+
+    mutating func fields(_ field: inout MessageFields) { field("others", &others) }
 }
 
 struct ClaimAnswer: HostMessage {
@@ -185,8 +197,10 @@ struct JoinGrant: HostMessage {
     var token: String = ""
     var id: String = ""
     var expires: String = ""
+    var warning: String?
 
     mutating func fields(_ field: inout MessageFields) {
+        field("warning", &warning)
         field("token", &token)
         field("id", &id)
         field("expires", &expires)
@@ -253,9 +267,12 @@ struct KeepAnswer: HostMessage {
     /// What starts the node at boot: an ``Autostart/Means``, `off` or `none`.
     var autostart: String = ""
     var note: String?
+    /// What other credentials can do on this node, if it has no sandbox.
+    var exposure: String?
 
     mutating func fields(_ field: inout MessageFields) {
         field("autostart", &autostart)
+        field("exposure", &exposure)
         field("note", &note)
     }
 }

@@ -1,5 +1,5 @@
 // The shell script that runs first on each ssh connection to a host. It finds or creates the cluster's directory, asks
-// for the programs if they are missing, and then executes `coterie host-session`. The directory holds:
+// for the programs if they are missing, and then runs `coterie host-session`. The directory holds:
 //
 //     made-by-up         marks the directory as one that `down --delete-data` may remove
 //     programs/DIGEST/   the programs of one build
@@ -126,6 +126,6 @@ struct HostBootstrap: Sendable {
             why=$("$new/coterie" version 2>&1) || fail "programs do not run in $root (choose another directory with --data): $why";
             sync "$new"/* 2>/dev/null; rm -rf -- "$programs"; mv "$new" "$programs"; new=;
         fi;
-        exec "$programs/coterie" host-session "$root" "$link"
+        COTERIE_SESSION_SHELL=$$ "$programs/coterie" host-session "$root" "$link"; exit
         """#
 }

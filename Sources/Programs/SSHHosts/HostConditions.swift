@@ -24,16 +24,38 @@ enum HostConditions {
         return networkFileSystems.contains(type) ? "\(directory) is on \(type), which is no local disk" : nil
     }
 
-    /// Why jobs cannot run under an agent with these flags; nil if they can.
-    static func podBlocker(flags: [String], loop: EventLoop) async throws(CoterieError) -> CoterieError? {
-        for program in AgentOptions.Programs.found.helpers {
+    /// What pods will lack under an agent with these flags. Throws if the owner's jobs cannot run.
+    static func podNotes(flags: [String], isLikeSSH: Bool, loop: EventLoop) async throws(CoterieError) -> [String] {
+        let programs: AgentOptions.Programs = .found
+        let release: Substring = lines(of: "/proc/sys/kernel/osrelease").first ?? ""
+        guard ChildProcess.isSupported else {
+            throw CoterieError(
+                .failed,
+                "its kernel, Linux \(release), is too old, or its container forbids the system call pidfd_open",
+                hint: "a node needs Linux 5.3 or later, and the sandbox 5.12")
+        }
+        for program in programs.helpers {
             if let why = await program.blocker(loop: loop) {
-                return CoterieError(.failed, why, hint: "run up from the wheel or the tarball, which need no libraries")
+                throw CoterieError(.failed, why, hint: "run up from the wheel or the tarball, which need no libraries")
             }
         }
         let mode: SandboxMode = flags.value(of: "--sandbox").flatMap(SandboxMode.init) ?? .auto
         // A trial pod that timed out does not show that the host cannot run pods.
-        return try await HostTrial.pod(sandbox: mode, loop: loop).refusal.flatMap { $0.code == .deadline ? nil : $0 }
+        if let refusal = try await HostTrial.pod(sandbox: mode, loop: loop).refusal, refusal.code != .deadline {
+            guard mode != .none else { throw refusal }
+            guard isLikeSSH else {
+                let others: String = refusal.hint.map { "; for other pods, \($0)" } ?? ""
+                throw CoterieError(
+                    refusal.code, refusal.message, hint: "add --like-ssh to run your own jobs there\(others)")
+            }
+            return ["it runs your jobs, but takes no other pods, because \(refusal.message) (Linux \(release))"]
+        }
+        guard mode != .none else { return [] }
+        let blocker: String? = await withCheckedContinuation { continuation in
+            PodRuntime.probeEgress(loop: loop, initPath: programs.initProcess) { continuation.resume(returning: $0) }
+        }
+        let own: String = isLikeSSH ? "your own jobs have the host's" : "with --like-ssh, your own jobs have the host's"
+        return blocker.map { ["its sandboxed jobs and pods will have no network, because \($0); \(own)"] } ?? []
     }
 
     /// The names for which the search path `usual` has another program than `path`.

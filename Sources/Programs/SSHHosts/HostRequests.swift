@@ -5,7 +5,7 @@ import Wire
 
 enum HostVerb: String {
     case claim, identify, look, listen, start, awaitMembership, probe, joinToken, logIn, renew, remove, keep, status
-    case settle, work, stop, runningPeers, endOfLog, storeList, reset, recover
+    case settle, work, stop, runningPeers, endOfLog, storeList, reset, recover, awaitPlainNodes
 }
 
 protocol HostRequest: HostMessage {
@@ -47,12 +47,14 @@ enum Request {
         var flags: [String] = []
         var isWorker: Bool = false
         var hasLoginEnvironment: Bool = false
+        var isLikeSSH: Bool = false
 
         mutating func fields(_ field: inout MessageFields) {
             field("name", &name)
             field("flags", &flags)
             field("worker", &isWorker)
             field("loginEnv", &hasLoginEnvironment)
+            field("likeSsh", &isLikeSSH)
         }
     }
 
@@ -75,6 +77,7 @@ enum Request {
         var token: String?
         var isFounding: Bool = false
         var address: String?
+        var isLikeSSH: Bool = false
 
         mutating func fields(_ field: inout MessageFields) {
             field("name", &name)
@@ -86,6 +89,7 @@ enum Request {
             field("token", &token)
             field("founding", &isFounding)
             field("address", &address)
+            field("likeSsh", &isLikeSSH)
         }
     }
 
@@ -155,12 +159,14 @@ enum Request {
         var list: HostList = HostList(cluster: "", mark: "")
         var login: LoginGrant?
         var startsAtBoot: Bool = false
+        var isLikeSSH: Bool = false
 
         mutating func fields(_ field: inout MessageFields) {
             field("name", &name)
             field("list", &list)
             field("login", &login)
             field("autostart", &startsAtBoot)
+            field("likeSsh", &isLikeSSH)
         }
     }
 
@@ -177,6 +183,15 @@ enum Request {
         var members: Int64 = 0
 
         mutating func fields(_ field: inout MessageFields) { field("members", &members) }
+    }
+
+    /// Waits until gossip says that these nodes run plain jobs.
+    struct AwaitPlainNodes: HostRequest {
+        typealias Answer = PlainNodesAnswer
+        static let verb: HostVerb = .awaitPlainNodes
+        var nodes: [String] = []
+
+        mutating func fields(_ field: inout MessageFields) { field("nodes", &nodes) }
     }
 
     /// Asks which shards a stop would end.

@@ -143,6 +143,9 @@ package final class HostSession {
                 try await client.query(.status), hosts: count, client, loop)
             try await node.publishLoginEnvironment(client, loop: loop)
             return status
+        case .awaitPlainNodes:
+            return try await node.awaitPlainNodes(try Request.AwaitPlainNodes(json: order).nodes, client, loop: loop)
+                .json
         case .work: return await RunningWork(inDirectories: [node.data], loop: loop).json
         case .stop: return try await answer(Request.Stop.self, with: stop)
         }
@@ -178,15 +181,33 @@ package final class HostSession {
         try writeFileDurably(node.directory + "/session-path", Array((environment("PATH") ?? "").utf8), mode: 0o600)
         try writeFileDurably(
             node.directory + "/session-umask", Array((environment("COTERIE_SESSION_UMASK") ?? "").utf8), mode: 0o600)
+        try await node.setLikeSSH(order.isLikeSSH, loop: loop)
         _ = try await node.exchangeList(client)
+        let exposure: String? = await exposure()
         let autostart: Autostart = Autostart(node: node, loop: loop)
         do {
             guard order.startsAtBoot else {
                 try await autostart.remove()
-                return KeepAnswer(autostart: "off")
+                return KeepAnswer(autostart: "off", exposure: exposure)
             }
-            return KeepAnswer(autostart: try await autostart.install(cluster: order.name).rawValue)
-        } catch { return KeepAnswer(autostart: "none", note: "\(error)") }
+            return KeepAnswer(autostart: try await autostart.install(cluster: order.name).rawValue, exposure: exposure)
+        } catch { return KeepAnswer(autostart: "none", note: "\(error)", exposure: exposure) }
+    }
+
+    /// A warning if this node has no sandbox, and credentials without `admin` can run code on it.
+    private func exposure() async -> String? {
+        guard geteuid() != 0, node.flags.value(of: "--sandbox") == SandboxMode.none.rawValue,
+            let answer = try? await client.query(.credentials, deadline: HostSession.shortTimeout),
+            let records = try? [CredentialRecord](json: answer["credentials"] ?? .null)
+        else { return nil }
+        let names: [String] = records.filter { record in
+            !record.allow.contains(Claim.admin.description)
+                && [Claim.jobs, .pods].contains { record.allow.contains($0.description) }
+        }.map { $0.name.isEmpty ? $0.id : $0.name.debugDescription }
+        guard !names.isEmpty else { return nil }
+        return
+            "with --sandbox none, these credentials can read and change all your files there, including ~/.ssh and the "
+            + "cluster's keys: \(names.joined(separator: ", ")) (after coterie down, use: --unset sandbox --like-ssh)"
     }
 
     private func stop(_ order: Request.Stop) async throws(CoterieError) -> StopAnswer {
@@ -223,15 +244,23 @@ package final class HostSession {
             } else if node.keeper == nil {
                 notes.append("nothing keeps its files from a cleaner any more (first run: coterie down \(order.name))")
             }
-        } else if let blocker = try await HostConditions.podBlocker(flags: flags, loop: loop) {
-            // For an existing node this is only a warning, because the cluster may need that node's vote.
-            guard setup.hasNode else { throw blocker }
-            notes.append("\(blocker)")
         }
-        if order.hasLoginEnvironment, geteuid() == 0 {
+        if !setup.isRunning || order.isLikeSSH != (node.savedLogin != nil) {
+            do {
+                notes += try await HostConditions.podNotes(
+                    flags: setup.isRunning ? node.flags : flags, isLikeSSH: order.isLikeSSH, loop: loop)
+            } catch {
+                // For an existing node this is only a warning, because the cluster may need that node's vote.
+                guard setup.hasNode else { throw error }
+                notes.append("\(error)")
+            }
+        }
+        if order.isLikeSSH {
+            notes += try node.loginNotes(name: order.name)
+        } else if order.hasLoginEnvironment, geteuid() == 0 {
             let refusal = CoterieError(
-                .notAllowed, "with --login-env it runs none of your jobs, because jobs never run as root",
-                hint: "log in as an ordinary user, or pass --unset login-env")
+                .notAllowed, "with --login-env it runs none of your jobs, because sandboxed jobs never run as root",
+                hint: "use --like-ssh instead, log in as an ordinary user, or pass --unset login-env")
             guard setup.hasNode else { throw refusal }
             notes.append("\(refusal)")
         }
@@ -240,8 +269,8 @@ package final class HostSession {
             left: LeftFile.refusal(in: setup.data)?.description,
             address: setup.hasNode ? try node.address(seeds: []).description : nil,
             notes: notes, path: String(CRC32C.checksum(path.utf8), radix: 16),
-            otherPrograms: order.hasLoginEnvironment || geteuid() == 0
-                ? [] : HostConditions.programs(in: path, hiddenBy: OwnerAccess.usualPath))
+            otherPrograms: order.hasLoginEnvironment || order.isLikeSSH
+                ? [] : HostConditions.programs(in: path, hiddenBy: OwnerAccess.usualPath), isRoot: geteuid() == 0)
     }
 
     private func start(_ order: Request.Start) async throws -> AgentStatus {
@@ -272,6 +301,8 @@ package final class HostSession {
             chosen: order.address.flatMap { SocketAddress(text: $0) }?.host,
             isWorker: before.isWorker || order.isWorker)
         try node.remember(mark: order.mark, flags: order.flags)
+        // Only `keep` takes the setting away, because a host that was off may have an outdated list.
+        if order.isLikeSSH { try await node.setLikeSSH(true, loop: loop) }
         return try AgentStatus(json: try await node.start(answering: client, loop: loop))
     }
 

@@ -77,23 +77,25 @@ extension HostedNode {
         return live
     }
 
-    /// Returns when the replicated list has this node's setting `--login-env`, so that the next job follows it.
+    /// Returns when the replicated list has this node's settings `--login-env` and `--like-ssh`, so that the next job
+    /// follows them.
     func publishLoginEnvironment(_ client: ClusterClient, loop: EventLoop) async throws(CoterieError) {
-        guard let own = try HostList.read(in: data), own.settingRevision > 0 else { return }
+        guard let own = try HostList.read(in: data), own.settingRevision + own.likeSSHRevision > 0 else { return }
+        let needed: Int = own.isLikeSSH ? FeatureLevel.plainJobs : FeatureLevel.loginEnvironment
         let deadline: MonotonicTime = loop.now + Invocation.options.timeout
         while loop.now < deadline {
             _ = try await exchangeList(client)
             let level: Int64 = try await client.query(.status)["featureLevel"]?.int("cluster") ?? 0
-            if level < FeatureLevel.loginEnvironment, !own.hasLoginEnvironment { return }
+            if level < needed, !own.hasLoginEnvironment, !own.isLikeSSH { return }
             let answer: JSONValue? = try? await client.admin(["verb": .string(ReplicatedHostList.verb)])
-            if level >= FeatureLevel.loginEnvironment, try HostList.read(in: data)?.document == answer?["list"] {
+            if level >= needed, try HostList.read(in: data)?.document == answer?["list"] {
                 return
             }
             await loop.sleep(.milliseconds(100))
         }
         throw CoterieError(
             .conflict,
-            "the cluster runs, but --login-env is not in effect: it needs a leader, and feature level \(FeatureLevel.loginEnvironment)",
+            "the cluster runs, but \(own.isLikeSSH ? "--like-ssh" : "--login-env") is not in effect: it needs a leader, and feature level \(needed)",
             hint: "stop the cluster, and start all its hosts with this release; see: coterie status")
     }
 
@@ -119,7 +121,8 @@ extension HostedNode {
             owner: OwnerLogin.credential(inFile: data + "/login.key"),
             peers: peers.map { NodeName(id: $0.id.description, name: "the node at \($0.address)") },
             hasMoved: isGone(setup.storedAddresses?.bind),
-            hasStaleAddress: isGone(live.flatMap { SocketAddress(text: $0.status.node.address) }))
+            hasStaleAddress: isGone(live.flatMap { SocketAddress(text: $0.status.node.address) }),
+            isLikeSSH: savedLogin != nil)
     }
 
     // MARK: - Recovery

@@ -6,6 +6,7 @@
 //     keeper.lock         locked by the ``HostKeeper``, with its process id
 //     session-path        the PATH of the owner's ssh session, for jobs; session-umask has its umask
 //     data/environment    the agent's environment, for a start after a reboot
+//     data/ssh-login.json the ``SSHLogin`` of `--like-ssh`; data/t has its links
 //     data/hosts.json     the ``HostList``; members.json has the full members, also those that `up` did not start
 //     data/login.*        the owner's login (``HostedCluster``)
 import Client
@@ -31,7 +32,7 @@ struct HostedNode {
 
     let directory: String
     /// The symbolic link to `directory` in /var/tmp/coterie-UID; empty if there is none.
-    private let link: String
+    let link: String
 
     init(directory: String, link: String) {
         self.directory = directory

@@ -10,6 +10,16 @@ struct HostsReport {
     let status: JSONValue
     let login: SavedLogin
     let hasLoginEnvironment: Bool
+    let isLikeSSH: Bool
+
+    private var environmentText: String {
+        guard isLikeSSH else {
+            return hasLoginEnvironment ? "Your jobs have the PATH and the home of your ssh login.\n" : ""
+        }
+        let asRoot: [ClusterHost] = hosts.sound.filter { $0.facts?.isRoot == true }
+        return
+            "Your jobs run as under ssh, without a sandbox\(asRoot.isEmpty ? "" : ", and as root on \(asRoot.names)").\n"
+    }
 
     private var autostartText: String {
         let means: [String] = Autostart.Means.allCases.filter { means in
@@ -27,14 +37,13 @@ struct HostsReport {
         for (programs, hosts) in groups.sorted(by: { $0.value.names < $1.value.names }) where !programs.isEmpty {
             writeWarning(
                 "\(hosts.names): jobs find these programs in the system's directories, not where ssh does: "
-                    + "\(programs.joined(separator: " ")) (for your own, run: \(HostsRecord.upCommand(login.name)) --login-env)"
+                    + "\(programs.joined(separator: " ")) (for your own, run: \(HostsRecord.upCommand(login.name)) --like-ssh)"
             )
         }
     }
 
     func show(isAttached: Bool) {
         warnOfOtherPrograms()
-        let environment: String = hasLoginEnvironment ? "Your jobs have the PATH and the home of your ssh login.\n" : ""
         let items: [JSONValue] = hosts.map { host in
             let state: String =
                 host.failure != nil ? "failed" : !host.hasNode ? "new" : host.wasRunning ? "running" : "restarted"
@@ -42,12 +51,14 @@ struct HostsReport {
                 "host": .string(host.name), "state": .string(state), "node": JSONValue(host.node?.name),
                 "address": JSONValue(host.address), "worker": .bool(host.isWorker),
                 "data": JSONValue(host.identity?.directory), "copiedBytes": JSONValue(host.link.copiedBytes),
+                "root": .bool(host.facts?.isRoot == true),
                 "autostart": JSONValue(host.autostart), "error": host.failure.map(Invocation.document) ?? .null,
             ]
         }
         let document: JSONValue = [
             "cluster": "ready", "name": .string(login.name), "leader": status["leader"] ?? .null,
             "hosts": .array(items), "login": login.document(isCurrent: true), "loginEnv": .bool(hasLoginEnvironment),
+            "likeSsh": .bool(isLikeSSH),
         ]
         Invocation.show(document) { _ in
             var table = Table("HOST", "STATE", "ADDRESS", "DATA", "AUTOSTART", "")
@@ -62,7 +73,7 @@ struct HostsReport {
                 The cluster \(login.name) runs on \(count) host\(count == 1 ? "" : "s"), and \(StatusCommand.tolerance(status)).
 
                 \(table.text())
-                \(autostartText)\(environment)Commands and Python reach it from here.
+                \(autostartText)\(environmentText)Commands and Python reach it from here.
                 \(isAttached ? "Ctrl-C stops it." : "Stop it with: coterie down \(login.name)")
 
                 """

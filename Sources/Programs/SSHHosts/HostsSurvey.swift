@@ -184,7 +184,7 @@ final class HostsSurvey {
         entry.id = id
         entry.flags = flags
         entry.startsAtBoot = startsAtBoot
-        entry.path = list.hasLoginEnvironment ? host.facts?.path : nil
+        entry.path = list.hasLoginEnvironment || list.isLikeSSH ? host.facts?.path : nil
         cluster.list.update(entry)
         host.state.entry = list[id]
     }

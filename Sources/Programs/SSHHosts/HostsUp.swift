@@ -18,13 +18,14 @@ package final class HostsUp {
         /// `flags` and `autostart` apply to the named hosts, or to all if none is named.
         var flags: AgentFlags
         var autostart: Bool?
-        /// Nil keeps the setting as it is.
+        /// Nil keeps these settings as they are.
         var loginEnvironment: Bool?
+        var isLikeSSH: Bool?
         var detach: Bool
 
         package init(
             name: String, hosts: [SSHHost], workers: [SSHHost], lost: [SSHHost], data: String?, flags: AgentFlags,
-            autostart: Bool?, loginEnvironment: Bool?, detach: Bool
+            autostart: Bool?, loginEnvironment: Bool?, isLikeSSH: Bool?, detach: Bool
         ) {
             self.name = name
             self.hosts = hosts
@@ -34,6 +35,7 @@ package final class HostsUp {
             self.flags = flags
             self.autostart = autostart
             self.loginEnvironment = loginEnvironment
+            self.isLikeSSH = isLikeSSH
             self.detach = detach
         }
 
@@ -69,6 +71,10 @@ package final class HostsUp {
     private var hosts: [ClusterHost] { survey.hosts }
     private var sound: [ClusterHost] { hosts.sound }
     private var hasLoginEnvironment: Bool { wish.loginEnvironment ?? survey.list.hasLoginEnvironment }
+    /// The list alone does not give nodes the setting, because whoever has the cluster's key can change the list.
+    private var isLikeSSH: Bool {
+        wish.isLikeSSH ?? (survey.list.isLikeSSH && hosts.contains { $0.identity?.isLikeSSH == true })
+    }
     private func isListed(_ host: ClusterHost) -> Bool { host.isNamed || wish.named.isEmpty }
 
     private func go() async throws {
@@ -88,7 +94,8 @@ package final class HostsUp {
         }
         let staysAttached: Bool = !wish.detach && !hosts.contains { $0.wasRunning || $0.wasStopped }
         HostsReport(
-            hosts: hosts, status: outcome.status, login: outcome.login, hasLoginEnvironment: hasLoginEnvironment
+            hosts: hosts, status: outcome.status, login: outcome.login, hasLoginEnvironment: hasLoginEnvironment,
+            isLikeSSH: isLikeSSH
         ).show(isAttached: staysAttached)
         warnOfOverride(of: record.name)
         if staysAttached {
@@ -144,7 +151,21 @@ package final class HostsUp {
             named: loginName, shared: hosts.compactMap { $0.identity?.owner }, through: contact)
         try await keep(hosts.filter { $0.node != nil && ($0.failure == nil || $0.hasNode) }, login: forHosts)
         let status: JSONValue = try await contact.ask(Request.Settle(members: Int64(sound.count { !$0.isWorker })))
+        if survey.list.isLikeSSH { await awaitPlainNodes() }
         return (status, login)
+    }
+
+    /// Waits until all hosts know which nodes have `--like-ssh`, so that the next job is not refused, and names the others.
+    private func awaitPlainNodes() async {
+        let order = Request.AwaitPlainNodes(nodes: isLikeSSH ? sound.compactMap { $0.node?.id } : [])
+        var others: Set<String> = []
+        await sound.each(on: loop) { host throws(CoterieError) in
+            others.formUnion(try await host.link.ask(order).others)
+        }
+        guard !others.isEmpty else { return }
+        writeWarning(
+            "your jobs do not run on \(others.sorted().joined(separator: ", ")): a node takes them only after "
+                + "up --like-ssh has reached it through ssh (or use all nodes, in the sandbox, with --unset like-ssh)")
     }
 
     private func carryOut(_ steps: HostsSurvey.Steps) async {
@@ -195,7 +216,7 @@ package final class HostsUp {
         host.facts = try await host.link.ask(
             Request.Look(
                 name: loginName, flags: flags(of: host), isWorker: host.isWorker,
-                hasLoginEnvironment: hasLoginEnvironment))
+                hasLoginEnvironment: hasLoginEnvironment, isLikeSSH: isLikeSSH))
     }
 
     /// The flags for a host's next agent. A host that has lost its directory gets those from the list.
@@ -234,7 +255,7 @@ package final class HostsUp {
                 name: host.entry?.node ?? host.host.nodeName, cluster: record.cluster, mark: survey.list.mark,
                 isWorker: host.isWorker,
                 flags: flags(of: host), seeds: isFounding ? [] : seeds, token: token, isFounding: isFounding,
-                address: addresses[host.name])
+                address: addresses[host.name], isLikeSSH: isLikeSSH)
             host.state.node = try await host.link.ask(order).node
         }
         await group.sound.each(on: loop) { host throws(CoterieError) in
@@ -265,19 +286,20 @@ package final class HostsUp {
         let current: [HostList.Entry] = survey.cluster.entries.filter { !$0.isRemoved }
         let usual: Bool = current.isEmpty || current.contains(where: \.startsAtBoot)
         survey.cluster.list.setLoginEnvironment(hasLoginEnvironment)
+        if let isOn = wish.isLikeSSH { survey.cluster.list.setLikeSSH(isOn) }
         for host in present {
             survey.enter(
                 host, flags: host.wasRunning ? host.identity?.flags ?? [] : flags(of: host),
                 startsAtBoot: (isListed(host) ? wish.autostart : nil) ?? host.entry?.startsAtBoot ?? usual)
         }
         try survey.saveRecord(of: hosts, name: loginName)
-        await present.each(on: loop) { [survey] host throws(CoterieError) in
+        await present.each(on: loop) { [survey, isLikeSSH] host throws(CoterieError) in
             let answer: KeepAnswer = try await host.link.ask(
                 Request.Keep(
                     name: survey.record.shownName, list: survey.list, login: login,
-                    startsAtBoot: host.entry?.startsAtBoot == true))
+                    startsAtBoot: host.entry?.startsAtBoot == true, isLikeSSH: isLikeSSH))
             host.autostart = answer.autostart
-            if let note = answer.note { writeWarning("\(host.name): \(note)") }
+            for case let note? in [answer.note, answer.exposure] { writeWarning("\(host.name): \(note)") }
         }
     }
 

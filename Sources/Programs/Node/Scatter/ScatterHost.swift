@@ -180,7 +180,7 @@ extension Agent {
     /// jobs only if the agent is not root.
     private func account(of authority: Authority) -> String {
         if case .credential(let id) = authority { return core.credential(id)?.account ?? SharedDirectory.agentAccount }
-        return geteuid() == 0 ? "root" : SharedDirectory.agentAccount
+        return geteuid() == 0 && !core.hasPlainJobs ? "root" : SharedDirectory.agentAccount
     }
 
     /// Answers `own-archive/SHA256` with this client's newest job that still stores an archive of shipped files with
