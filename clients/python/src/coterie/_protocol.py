@@ -129,6 +129,8 @@ class Start(NamedTuple):
     project: str | None = None
     libraries: Sequence[str] = ()
     changes: Sequence[Change] = ()
+    #: The inode of `out`, by which a worker tells a shared folder from another at the same path.
+    out_inode: int | None = None
 
 
 class Setting(NamedTuple):

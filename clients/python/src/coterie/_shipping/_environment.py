@@ -127,9 +127,11 @@ class Environment:
         # Forked workers agree on the hash of a string, and code that partitions data relies on it.
         seed = env.get("PYTHONHASHSEED") or os.environ.get("PYTHONHASHSEED", "").replace("random", "")
         self._hash_seed = seed or ("1" if is_cached else str(secrets.randbits(32)))
+        defaults = dict.fromkeys(_THREAD_VARIABLES, str(math.ceil(options.get("cpus") or 1))) | {"PYTHONUSERBASE": site.getuserbase()}
         variables = {
-            **dict.fromkeys(_THREAD_VARIABLES, str(math.ceil(options.get("cpus") or 1))),
-            "PYTHONUSERBASE": site.getuserbase(),
+            **defaults,
+            # With `up --like-ssh`, the login decides these.
+            "COTERIE_DEFAULTS": " ".join(name for name in defaults if name not in env),
             # A leaf that is busy with a long call must not hold batches that an idle leaf could run.
             "COTERIE_STREAM_WINDOW": "1",
             **env,
@@ -154,6 +156,8 @@ class Environment:
         # Variables may be secret. They travel in the job's files, which unlike its options only its owner can read.
         variables = {name: value for name, value in _variables.for_workers().items() if name not in self._given}
         self._start = self._start._replace(variables=variables, log_levels=_logs.levels(), loggers=_logs.handled())
+        if self._start.out and os.path.isdir(self._start.out[0]):
+            self._start = self._start._replace(out_inode=os.stat(self._start.out[0]).st_ino)
         if not self._script:
             self._start = self._start._replace(warning_filters=_inherited.warning_filters(), numpy_errors=_inherited.numpy_errors())
         self._initializer = self._pickled_initializer = None

@@ -21,7 +21,7 @@ import time
 import traceback
 from typing import BinaryIO, NoReturn
 
-from .._files._written import Strays, TemporaryFiles, Watch
+from .._files._written import HostFolder, Strays, TemporaryFiles, Watch
 from .._protocol import (
     FRAME,
     PRINTED_BYTES,
@@ -261,7 +261,9 @@ class _Worker:
             sys.exit(UNFIT_EXIT)
         self._name = f"{os.environ.get('COTERIE_NODE', 'node')}-{secrets.token_hex(3)}"
         self.outcomes, self.stdout, self.stderr, self._records, self.missing = (_Spool() for _ in range(5))
-        self._watch = Watch(start.out) if start.returns_files else None
+        is_on_host = "COTERIE_LIKE_SSH" in os.environ
+        self._host_folder = HostFolder(start.out if is_on_host else (), start.out_inode)
+        self._watch = Watch(() if is_on_host else start.out) if start.returns_files else None
         self.open_files = OpenFiles(self._watch.name_of) if self._watch else None
         self._strays = Strays(start.folders, start.out)
         self._temporary = TemporaryFiles([*start.folders, *start.out], may_be_shared=start.here is not None)
@@ -310,7 +312,7 @@ class _Worker:
         if files is None:
             count = len(decode_outcomes(outcomes))
             outcomes = Outcome(Kind.TOO_LARGE if len(batch.calls) == 1 else Kind.TOO_MANY_FILES, 0, b"").encode() * count
-        if strays := self._strays.notes():
+        if strays := self._strays.notes() + self._host_folder.notes():
             news = news._replace(notes=[*news.notes, *strays])
         if self._start.is_durable and (outcome := decode_outcomes(outcomes)[0]).kind != Kind.VALUE:
             self.relay.flush(RECORD_BYTES)
