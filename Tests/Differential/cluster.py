@@ -49,6 +49,7 @@ class Site:
     #: A directory that leaves can read. Each case has its gates below it.
     gates: Path
     key_name: str = "cluster.key"
+    is_like_ssh: bool = False
 
     @property
     def key_file(self):

@@ -10,6 +10,8 @@ SHARD_FILTERS = ["cksum", "wc -c", "sort", "head -n 1", "tac", 'echo "[$COTERIE_
 SUM = "awk '{ s += $1 } END { print s + 0 }'"
 #: The serial run passes this.
 HANG = '[ -z "$COTERIE_NODE" ] || { echo partial; sleep 1000; }'
+#: What a strict job resets after each shard. A run with `--like-ssh` replaces the home, which is a real one there.
+RESET_PLACES = ['"$HOME"', '"${TMPDIR:-/tmp}"']
 LIST_TEXTS = "find . -type f -exec cksum {} + | sort"
 LIST_FILES = f"find . -type f -printf '%p %m %Ts\\n' -o -type l -printf '%p -> %l\\n' | sort; {LIST_TEXTS}"
 
@@ -129,7 +131,7 @@ def add_merge(rng, job):
 
 def add_litter(rng, job):
     """Each shard looks for what earlier ones have left, and leaves more. Only a strict job promises that it finds nothing."""
-    places = rng.sample(['"$HOME"', '"${TMPDIR:-/tmp}"'], rng.randint(1, 2))
+    places = rng.sample(RESET_PLACES, rng.randint(1, 2))
     # The two may be one directory, so it looks into both first.
     steps = [f"ls {place}/litter-* 2>/dev/null || :; " for place in places] + [f"mkdir -p {place}/litter-$$/deep; " for place in places]
     job.leaf = "".join(steps) + job.leaf

@@ -23,8 +23,10 @@ import cluster
 import engine
 import faults
 import generator
+import leaves
 import scenarios
 from lib.cluster import REPOSITORY, program_directory, run_script
+from like_ssh import turn_on
 from option_table import BY_NAME, unknown_to
 from trial import Trial
 
@@ -44,6 +46,7 @@ def parse_options():
     parser.add_argument("--chains", type=int, metavar="N", help="only so many long chains of jobs, with room and then with a full budget")
     parser.add_argument("--earlier", type=program_directory, metavar="DIR", help="with --chains: these programs store the sources, before an upgrade")
     parser.add_argument("--uploads", action="store_true", help="only large uploads from Python, each with a node killed midway")
+    parser.add_argument("--like-ssh", action="store_true", help="the owner's jobs are plain processes of root, as with up --like-ssh")
     parser.add_argument("--programs", type=program_directory, default=str(REPOSITORY / ".build/release"), metavar="DIR")
     parser.add_argument("--python-client", type=Path, default=REPOSITORY / "clients/python", metavar="DIR")
     parser.add_argument("--swift-driver", type=Path, metavar="FILE", help="default: differential-driver among the programs")
@@ -53,6 +56,8 @@ def parse_options():
     options = parser.parse_args()
     if options.earlier and not options.chains:
         parser.error("--earlier needs --chains")
+    if options.like_ssh and options.chains:
+        parser.error("--like-ssh does not go with --chains")
     return options
 
 
@@ -61,7 +66,7 @@ def listing(counter):
 
 
 def report(trial, options):
-    words = ["scripts/check", "differential", "--only", str(trial.seed), *["--uploads"] * options.uploads]
+    words = ["scripts/check", "differential", "--only", str(trial.seed), *["--uploads"] * options.uploads, *["--like-ssh"] * options.like_ssh]
     for name in ("programs", "python_client", "swift_driver"):
         words += ["--" + name.replace("_", "-"), str(value)] if (value := getattr(options, name)) else []
     title = f"seed {trial.seed}: {trial.client}, {trial.plan.shape}, fault: {trial.fault}" + (f", ambiguous: {trial.ambiguity.reason}" if trial.ambiguity else "")
@@ -74,7 +79,8 @@ def report(trial, options):
 
 def site_of(options, directory, unknown_options, gates):
     driver = options.swift_driver or options.programs / "differential-driver"
-    return cluster.Site(options.programs, directory, options.python_client.resolve(), driver.resolve(), unknown_options, gates)
+    return cluster.Site(options.programs, directory, options.python_client.resolve(), driver.resolve(), unknown_options, gates,
+                        is_like_ssh=options.like_ssh)
 
 
 def run_chains(options, unknown_options, flags):
@@ -125,6 +131,9 @@ def run_trials(options, unknown_options):
         print(f"seeds {options.seed} to {options.seed + count - 1}", flush=True)
     with cluster.running(options.programs) as (directory, nodes):
         site = site_of(options, directory, unknown_options, cluster.mount_gates())
+        if options.like_ssh:
+            turn_on(nodes[0].cluster)
+            leaves.RESET_PLACES[0] = '"$TMPDIR/home"'
         pool = concurrent.futures.ProcessPoolExecutor(options.parallel, multiprocessing.get_context("fork"))
         try:
             has_scenarios = options.scenarios or not (options.cases or options.only or options.uploads) and site.swift_driver.exists()

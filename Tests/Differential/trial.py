@@ -100,7 +100,8 @@ class Trial:
             self.description += f"{job}\n"
             self.names.append(name := f"case-{self.seed}-{number}")
             fault = self.fault if number == len(runs) else "none"
-            own_site = replace(site, key_name=ACCOUNT_KEY) if job.has_second_credential else site
+            is_owners = not job.has_second_credential or site.is_like_ssh and job.options.get("here")
+            own_site = site if is_owners else replace(site, key_name=ACCOUNT_KEY)
             client = CLIENTS[self.client](own_site, random.Random(manner), name, job, project)
             self.conclude(expected, self.submit(client, fault, nodes), job.options.get("unordered", False))
             events = engine.count(site, name, client.held, has_lost_leaves=fault in faults.CLUSTER_WIDE, seen=client.seen)

@@ -11,15 +11,37 @@ import pathspec
 from cluster import REPOSITORY, until
 from ssh_lab import ACCOUNTS, install_programs, lab
 
+HOME_POD = """
+{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": {"volumes": [{"name": "h", "hostPath": {"path": "/home"}}],
+ "containers": [{"name": "c", "image": "localhost/host", "command": ["true"], "volumeMounts": [{"name": "h", "mountPath": "/mnt"}]}]}}
+"""
+#: Runs a command on which the system call in the first argument fails with the error in the second.
+DENY = """
+import errno, os, seccomp, sys
+rules = seccomp.SyscallFilter(seccomp.ALLOW)
+rules.set_attr(seccomp.Attr.CTL_NNP, 0)
+rules.add_rule(seccomp.ERRNO(getattr(errno, sys.argv[2])), sys.argv[1])
+rules.load()
+os.execvp(sys.argv[3], sys.argv[3:])
+"""
+
+
+def job(line, flags=""):
+    return f"coterie scatter --retries 0 --index 1 {flags} --leaf {shlex.quote(line)}"
+
+
+def denying(call, error):
+    return shlex.join(["/usr/bin/python3", "-c", DENY, call, error])
+
 
 def python(source, *arguments):
     return "PYTHONPATH=/home/python " + shlex.join(["python3", "-c", source, *map(str, arguments)])
 
 
-def configure_sshd(host, line):
+def configure_sshd(host, line="", wrapper=""):
     host.run(f"echo {line} >>/etc/lab-sshd && kill $(pgrep -ox sshd)", "root")
     until("sshd has ended", lambda: host.attempt("exec 3<>/dev/tcp/127.0.0.1/22", "root").returncode != 0)
-    host.run("/usr/sbin/sshd -f /etc/lab-sshd -E /tmp/sshd.log </dev/null &>/dev/null", "root")
+    host.run(wrapper + " /usr/sbin/sshd -f /etc/lab-sshd -E /tmp/sshd.log </dev/null &>/dev/null", "root")
     until("sshd listens", lambda: host.attempt("exec 3<>/dev/tcp/127.0.0.1/22", "root").returncode == 0)
 
 

@@ -6,7 +6,7 @@ import shlex
 
 import pytest
 from cluster import until
-from ssh_desk import behind_a_jump_host, machines, python, relays, running
+from ssh_desk import HOME_POD, behind_a_jump_host, job, machines, python, relays, running
 from ssh_lab import TIMEOUT
 
 AGAIN = "coterie up --detach --name coterie"
@@ -20,10 +20,6 @@ echo 'export PATH=$HOME/env/bin:$PATH; umask 077' >.bashrc
 printf '#!/bin/sh\\necho own gzip\\n' >env/bin/gzip; cp env/bin/gzip env/bin/coterie; chmod +x env/bin/*[pe]
 site=$(python3 -m site --user-site); mkdir -p $site data; echo 'print("personal")' >$site/personal.py
 """
-HOME_POD = """
-{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": {"volumes": [{"name": "h", "hostPath": {"path": "/home"}}],
- "containers": [{"name": "c", "image": "localhost/host", "command": ["true"], "volumeMounts": [{"name": "h", "mountPath": "/mnt"}]}]}}
-"""
 MANIFEST = '{"apiVersion": "coterie.internal/v1alpha1", "kind": "ScatterGather", "metadata": {"name": "twice"}, "spec": {"leaf": "true", "input": "1", "lines": 1}}'
 CALLS = """
 import coterie
@@ -32,10 +28,6 @@ with coterie.Executor(1) as pool:
     input()
     print(sum(pool.map(abs, range(10))))
 """
-
-
-def job(line, flags=""):
-    return f"coterie scatter --retries 0 --index 1 {flags} --leaf {shlex.quote(line)}"
 
 
 def expire(desk, after="1s"):
@@ -49,7 +41,7 @@ def expire(desk, after="1s"):
 def test_jobs_have_the_owners_environment_and_nobody_else_gets_at_it(programs):
     with behind_a_jump_host(programs, "lab1") as (desk, _, [host]):
         desk.run(OWN_TOOLS)
-        desk.run("coterie up --detach --hosts lab1 --cores 2", says=["lab1: jobs find these programs", " gzip ", " python3 ", AGAIN + " --login-env"])
+        desk.run("coterie up --detach --hosts lab1 --cores 2", says=["lab1: jobs find these programs", " gzip ", " python3 ", AGAIN + " --like-ssh"])
         assert desk.run(job("echo $HOME; command -v gzip")) == "/tmp\n/usr/bin/gzip\n"
         desk.run(CACHED)
 

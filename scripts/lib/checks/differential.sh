@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs generated jobs on a cluster and as a serial program, and compares the outcomes. Needs root.
-#   scripts/check differential [--seed N] [--cases N] [--short] [--only SEED…] [--parallel N] [--chains N [--earlier DIR]] [--uploads] [--programs DIR] [--python-client DIR]
+#   scripts/check differential [--seed N] [--cases N] [--short] [--only SEED…] [--parallel N] [--chains N [--earlier DIR]] [--uploads] [--like-ssh] [--programs DIR] [--python-client DIR]
 set -euo pipefail
 repository=$(realpath "$(dirname "$0")/../../..")
 python=$repository/.build/pytest/bin/python

@@ -28,6 +28,7 @@ AREAS = {
         "scatter-simulation": Step(f"{SIMULATE} --theme scatter --seeds 40", 30, needs=("simulator",)),
         "differential": Step(DIFFERENTIAL, 30, needs=("programs", "swift-driver")),
         "further-differential": Step(f"{DIFFERENTIAL} --seed 141 --cases 100", 30, needs=("programs", "swift-driver")),
+        "plain-differential": Step(f"{DIFFERENTIAL} --like-ssh", 30, needs=("programs", "swift-driver")),
         "engine": Step("scripts/check engine", 30, runs_alone=True),
     },
 }

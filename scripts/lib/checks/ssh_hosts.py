@@ -18,7 +18,7 @@ HOST_PACKAGES = "openssh-server openssh-client python3-venv procps"
 #: The oldest host has its accounts in a module of the name service, as with SSSD or LDAP.
 OLDEST_PACKAGES = "libnss-extrausers libslirp0"
 SLURM_PACKAGES = "slurmctld slurmd slurm-client munge"
-COMMANDS = ["pip install --no-index --find-links package coterie", "coterie up --detach --hosts lab1,lab2,lab3 --login-env",
+COMMANDS = ["pip install --no-index --find-links package coterie", "coterie up --detach --hosts lab1,lab2,lab3 --like-ssh",
             """coterie scatter --files 'reads/*' --leaf 'wc -l "$1"'"""]
 #: The node claims four cores, and nothing confines a job to its share.
 SLURM = """\
@@ -88,6 +88,7 @@ def slurm(desk: Host, home: Path) -> None:
     Path(f"/proc/{desk.pid}/root/etc/slurm/slurm.conf").write_text(SLURM)
     desk.run("install -d -o munge /run/munge && (runuser -u munge munged && slurmctld && slurmd) </dev/null &>/dev/null", "root")
     shutil.copy(REPOSITORY / "cluster-configs/slurm-worker.sh", home)
+    desk.run("coterie up --detach --name coterie --unset like-ssh --login-env")
     desk.run("(umask 077 && coterie token join --expires 24h >token) && sbatch --cpus-per-task 1 --time 2 slurm-worker.sh token")
     name = until("Slurm has started a worker", workers)[0]
     alone = "mkdir /tmp/busy && sleep 1 && rmdir /tmp/busy && echo $COTERIE_NODE"
