@@ -32,6 +32,7 @@ public final class GatherLeaf: SuppliedContainer {
     /// The failures that wait for the answer of ``disk``. No shard starts meanwhile.
     private var openFailures: Int = 0
     /// The callbacks of ``stop(_:)``.
+    private var isStoppingIdleProgram: Bool = false
     private var afterExit: [() -> Void] = []
 
     public init(
@@ -71,6 +72,7 @@ public final class GatherLeaf: SuppliedContainer {
     /// A second call does not hurry the leaf, because at a host's shutdown it gets SIGTERM from both the system and its
     /// node.
     public func stop(_ done: @escaping () -> Void) {
+        guard !isStoppingIdleProgram else { return afterExit.append(done) }
         guard !machine.isStopped else { return done() }
         afterExit.append(done)
         change { $0.stop(code: 143) }
@@ -378,6 +380,15 @@ public final class GatherLeaf: SuppliedContainer {
     }
 
     private func exit(_ code: Int32) {
+        // No sandbox takes the shared memory of a plain job's idle program with it, so the program may clean up first.
+        if PlainContainer.isCurrent, code != LeafLeases.fencedCode, runner?.isIdle == true, let idle = runner.take() {
+            isStoppingIdleProgram = true
+            return idle.stop { [self] in
+                isStoppingIdleProgram = false
+                idle.kill()
+                exit(code)
+            }
+        }
         runner?.kill()
         if code == LeafLeases.fencedCode {
             report("leaf: stopped its shard, because the cluster has been out of reach for the grace period")

@@ -129,8 +129,8 @@ class Start(NamedTuple):
     project: str | None = None
     libraries: Sequence[str] = ()
     changes: Sequence[Change] = ()
-    #: The inode of `out`, by which a worker tells a shared folder from another at the same path.
-    out_inode: int | None = None
+    #: The inodes of `out` and `folders`, by which a worker tells a shared folder from another at the same path.
+    inodes: dict[str, int] = {}
 
 
 class Setting(NamedTuple):

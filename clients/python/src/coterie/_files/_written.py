@@ -21,7 +21,6 @@ _MIRRORED_FOLDERS = 1000
 #: The clock of file times advances at least this often.
 _TICK_SECONDS = 0.01
 _NAMED_FILES = 3
-_WATCHED_ENTRIES = 1000
 #: Folders with these names, or with this file, are not returned.
 _SKIPPED = (DIRECTORY, "__pycache__")
 _CACHE_TAG = "CACHEDIR.TAG"
@@ -89,28 +88,6 @@ class Strays:
 
     def _has_files(self, folder: str) -> bool:
         return any(names and not any(map(Path(directory).is_relative_to, self._out)) for directory, _, names in os.walk(folder))
-
-
-class HostFolder:
-    """In a worker of `up --like-ssh`. Notices writes to the path of the client's `out`, if the host has another folder there.
-
-    Other workers and programs write there too, so `Watch` could not tell which files are complete, or a call's.
-    """
-
-    def __init__(self, out: Sequence[str], inode: int | None) -> None:
-        others = [folder for folder in out if not os.path.exists(folder) or os.stat(folder).st_ino != inode]
-        self._stamps = {folder: self._scan(folder) for folder in others}
-
-    def notes(self) -> list[str]:
-        found = [folder for folder, stamps in self._stamps.items() if self._scan(folder) != stamps]
-        if found:
-            self._stamps = {}
-        return [f"calls wrote files into their host's own {folder}, where they stay: write to relative paths" for folder in found[:1]]
-
-    @staticmethod
-    def _scan(folder: str) -> list[Stamp | None]:
-        paths = (Path(directory, name) for directory, children, names in os.walk(folder) for name in (".", *children, *names))
-        return [stamp(path) for path in itertools.islice(paths, _WATCHED_ENTRIES)]
 
 
 class TemporaryFiles:

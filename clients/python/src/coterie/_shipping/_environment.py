@@ -156,8 +156,9 @@ class Environment:
         # Variables may be secret. They travel in the job's files, which unlike its options only its owner can read.
         variables = {name: value for name, value in _variables.for_workers().items() if name not in self._given}
         self._start = self._start._replace(variables=variables, log_levels=_logs.levels(), loggers=_logs.handled())
-        if self._start.out and os.path.isdir(self._start.out[0]):
-            self._start = self._start._replace(out_inode=os.stat(self._start.out[0]).st_ino)
+        if not self.fields["cache"]:
+            folders = filter(os.path.isdir, [*self._start.out, *self._start.folders])
+            self._start = self._start._replace(inodes={folder: os.stat(folder).st_ino for folder in folders})
         if not self._script:
             self._start = self._start._replace(warning_filters=_inherited.warning_filters(), numpy_errors=_inherited.numpy_errors())
         self._initializer = self._pickled_initializer = None

@@ -21,7 +21,7 @@ import time
 import traceback
 from typing import BinaryIO, NoReturn
 
-from .._files._written import HostFolder, Strays, TemporaryFiles, Watch
+from .._files._written import Strays, TemporaryFiles, Watch
 from .._protocol import (
     FRAME,
     PRINTED_BYTES,
@@ -47,8 +47,10 @@ from .._replies._logs import Forwarder
 from .._replies._printing import Relay
 from .._state import _variables
 from . import _calls, _pids, _unfinished
+from ._host_files import HostFolder, HostWrites
 from ._imports import Imports
 from ._open_files import OpenFiles
+from ._processes import IS_ON_HOST, Group, kill_tree
 
 _POLL_SECONDS = 0.05
 #: The cluster does not retry a shard that ends with this code.
@@ -99,51 +101,9 @@ class _Spool:
         return data, size
 
 
-class _Group:
-    """A process group for the child and the programs that its calls start.
-
-    A signal to the worker's own group does not reach it, so its leader does nothing but kill it when the worker has ended.
-    """
-
-    def __init__(self) -> None:
-        watched, self.lifeline = os.pipe()
-        self.id = os.fork()
-        if self.id == 0:
-            try:
-                os.setpgid(0, 0)
-                os.dup2(watched, 0)
-                os.closerange(1, self.lifeline + 1)
-                os.read(0, 1)
-                os.killpg(0, signal.SIGKILL)
-            finally:
-                os._exit(1)
-        os.close(watched)
-        os.setpgid(self.id, self.id)
-
-    def kill(self) -> None:
-        os.killpg(self.id, signal.SIGKILL)
-        os.close(self.lifeline)
-        os.waitpid(self.id, 0)
-
-
-def _kill_tree(root: int) -> None:
-    """Kills a process and its descendants, including those that have left the process group."""
-    children: dict[int, list[int]] = {}
-    for name in filter(str.isdigit, os.listdir("/proc") if os.path.isdir("/proc") else ()):
-        with contextlib.suppress(OSError, IndexError), open(f"/proc/{name}/stat", "rb") as file:
-            children.setdefault(int(file.read().rpartition(b")")[2].split()[1]), []).append(int(name))
-    found = [root]
-    # A /proc of another namespace has other numbers.
-    for pid in found if root in children.get(os.getpid(), ()) else ():
-        found += children.pop(pid, [])
-    for pid in found:
-        with contextlib.suppress(ProcessLookupError, PermissionError):
-            os.kill(pid, signal.SIGKILL)
-
-
 class _Child:
     def __init__(self, worker: _Worker, ticket: int | None) -> None:
-        self._group = _Group()
+        self._group = Group()
         self._worker, self._outcomes = worker, worker.outcomes
         worker.missing.take()
         self._status: int | None = None
@@ -168,6 +128,7 @@ class _Child:
     def _serve(self, requests: BinaryIO, answers: BinaryIO) -> NoReturn:
         try:
             faulthandler.enable()
+            self._worker.host_writes.watch()
             runner = self._worker.prepare_child()
             _write_frame(answers, b"")
             while request := _read_frame(requests):
@@ -175,6 +136,7 @@ class _Child:
                     while outcome:
                         outcome = outcome[os.write(self._outcomes.file.fileno(), outcome) :]
                 news = runner.news()
+                news = news._replace(notes=[*news.notes, *self._worker.host_writes.notes()])
                 if self._worker.open_files:
                     news = news._replace(notes=[*news.notes, *self._worker.open_files.flush(), *_unfinished.notes()])
                 _write_frame(answers, encode(news))
@@ -214,7 +176,7 @@ class _Child:
                 began, seen = time.monotonic(), stamp
             elif call_timeout is not None and time.monotonic() - began > call_timeout:
                 self._has_timed_out = True
-                _kill_tree(self._pid)
+                kill_tree(self._pid)
                 self.has_ended(wait=True)
         # A child that has made its last call answers and exits, and may do both before the first look.
         if self._status == 0 and select.select([self._answers], [], [], 0)[0]:
@@ -261,9 +223,9 @@ class _Worker:
             sys.exit(UNFIT_EXIT)
         self._name = f"{os.environ.get('COTERIE_NODE', 'node')}-{secrets.token_hex(3)}"
         self.outcomes, self.stdout, self.stderr, self._records, self.missing = (_Spool() for _ in range(5))
-        is_on_host = "COTERIE_LIKE_SSH" in os.environ
-        self._host_folder = HostFolder(start.out if is_on_host else (), start.out_inode)
-        self._watch = Watch(() if is_on_host else start.out) if start.returns_files else None
+        self._host_folder = HostFolder(start.out if IS_ON_HOST else (), start.inodes)
+        self.host_writes = HostWrites(start.folders if IS_ON_HOST and not start.here else (), start.out, start.inodes)
+        self._watch = Watch(() if IS_ON_HOST else start.out) if start.returns_files else None
         self.open_files = OpenFiles(self._watch.name_of) if self._watch else None
         self._strays = Strays(start.folders, start.out)
         self._temporary = TemporaryFiles([*start.folders, *start.out], may_be_shared=start.here is not None)
