@@ -183,6 +183,12 @@ static int spawn_child(const struct coterie_spawn *options, int *moved, pid_t pa
     sigset_t none;
     sigemptyset(&none);
     sigprocmask(SIG_SETMASK, &none, NULL);
+    for (int resource = 0; resource < options->limit_count; resource++) {
+        struct rlimit limit;
+        if (getrlimit(resource, &limit) != 0) continue;
+        limit.rlim_cur = options->limits[resource] < limit.rlim_max ? options->limits[resource] : limit.rlim_max;
+        setrlimit(resource, &limit);
+    }
     execvpe(options->path, options->arguments, options->environment);
     return errno;
 }

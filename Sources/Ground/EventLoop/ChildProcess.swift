@@ -66,6 +66,8 @@ public final class ChildProcess: LoopHandleOwner {
         public var group: UInt32?
         /// The least niceness of the child, and of its session if that is new. 0 changes nothing.
         public var niceness: Int32 = 0
+        /// The child's soft resource limits, in the order of the resources. Empty keeps those of this process.
+        public var limits: [UInt64] = []
 
         public init(program: String, arguments: [String] = [], environment: [String]? = nil, directory: String? = nil) {
             self.program = program
@@ -185,8 +187,11 @@ public final class ChildProcess: LoopHandleOwner {
                                 new_session: options.newSession ? 1 : 0,
                                 new_group: options.newProcessGroup ? 1 : 0, death_signal: options.parentDeathSignal,
                                 uid: options.user.map { Int64($0) } ?? -1, gid: options.group.map { Int64($0) } ?? -1,
-                                niceness: options.niceness)
-                            return coterie_start_process(&request)
+                                niceness: options.niceness, limits: nil, limit_count: Int32(options.limits.count))
+                            return options.limits.withUnsafeBufferPointer {
+                                request.limits = $0.baseAddress
+                                return coterie_start_process(&request)
+                            }
                         }
                         guard let directory = options.directory else { return start(nil) }
                         return directory.withCString { start($0) }

@@ -10,4 +10,6 @@ extension ContainerSpec {
     public static let plainDirectoryVariable: String = "COTERIE_PLAIN_DIRECTORY"
     /// The environment variable that tells a root or leaf the niceness of its commands.
     public static let nicenessVariable: String = "COTERIE_COMMAND_NICENESS"
+    /// The same for their soft resource limits, in a plain job.
+    public static let limitsVariable: String = "COTERIE_COMMAND_LIMITS"
 }

@@ -124,6 +124,7 @@ final class CommandProcess {
         }
         (options.error, options.newSession, options.parentDeathSignal) = (.pipe, true, SIGKILL)
         options.niceness = niceness
+        options.limits = PlainContainer.limits
         return options
     }
 
@@ -155,6 +156,7 @@ final class CommandProcess {
         guard environmentVariable("COTERIE_INHERIT_ENV") != nil else { return [] }
         let own: [String] = [
             ContainerSpec.ownDirectoryVariable, ContainerSpec.plainDirectoryVariable, ContainerSpec.nicenessVariable,
+            ContainerSpec.limitsVariable,
         ]
         return ChildProcess.currentEnvironment.filter { entry in !own.contains { entry.hasPrefix($0 + "=") } }.map {
             entry in
@@ -248,6 +250,7 @@ final class CommandProcess {
             notices = FailureAdvice(directory: directory, results: results, returnedPaths: returnedPaths).lines(
                 after: standardError)
         }
+        if let advice = FailureAdvice.missingFunction(in: standardError) { notices.append(advice) }
         if status != .exited(0), let stage = shell?.failedStage(status) { notices.append(stage) }
         if killsBackground, shell?.isStrict == true, status == .exited(0) {
             verdict = .impossible(AttemptFacts.killedProcessesNotice)

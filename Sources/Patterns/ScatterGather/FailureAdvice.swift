@@ -1,6 +1,7 @@
 // Remedies for a command that failed because its surroundings differ from a plain shell's. The leaf adds them to the command's
 // standard error, so every client shows them. They never change an outcome.
 import Model
+import ScatterCore
 
 struct FailureAdvice {
     /// The command's working directory.
@@ -33,12 +34,6 @@ struct FailureAdvice {
                         : "on your own hosts, up --like-ssh gives jobs the variables of your ssh login"))
             return lines
         }
-        if let name = PlainContainer.shellFunctions.first(where: { name in
-            ["not found", "command not found"].contains { said.contains(": \(name): \($0)") }
-        }) {
-            lines.append(
-                "\(name) is a function of your login's bash, which /bin/sh drops; add --strict or --shell bash")
-        }
         if let folder = missingFolder(in: said) {
             lines.append(
                 "$COTERIE_OUT has no folder \(folder.debugDescription); create it with mkdir -p, "
@@ -49,6 +44,16 @@ struct FailureAdvice {
             lines.append(FailureAdvice.list(returnedPaths))
         }
         return lines
+    }
+
+    /// This also concerns a command that has succeeded, since a shell continues after `module: not found`.
+    static func missingFunction(in standardError: [UInt8]) -> String? {
+        guard !PlainContainer.shellFunctions.isEmpty, ResultDoubt(standardError: standardError) == .missingProgram
+        else { return nil }
+        let said = String(decoding: standardError, as: UTF8.self)
+        return PlainContainer.shellFunctions.first { name in
+            ["not found", "command not found"].contains { said.contains(": \(name): \($0)") }
+        }.map { "\($0) is a function of your login's bash, which /bin/sh drops; add --strict or --shell bash" }
     }
 
     private static func list(_ paths: [String]) -> String {

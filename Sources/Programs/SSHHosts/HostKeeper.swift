@@ -117,6 +117,8 @@ private final class HostKeeper {
         // `--shared-dir` flags replace the list in the configuration file, so repeat the file's entry `/`.
         if geteuid() != 0, node.flags.contains("--shared-dir") { options.arguments += ["--shared-dir", "/"] }
         options.input = .descriptor(held)
+        // The login's soft limits on CPU time and file size are meant for commands, and would end the agent or a leaf.
+        if node.savedLogin != nil { options.limits = [.max, .max] }
         // This process stays in the login session, and so keeps the user's manager and the scope alive after a logout.
         if await UserScope.isAvailable(loop: loop) { UserScope.wrap(&options) }
         do { _ = try ChildProcess(loop: loop, options: options) { [self] in end($0.shellCode) } } catch {

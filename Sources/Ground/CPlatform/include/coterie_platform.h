@@ -45,6 +45,8 @@ struct coterie_spawn {
     int death_signal;  // sent when the thread that starts the child ends; 0 for none
     int64_t uid, gid;  // -1: unchanged; if either is set, supplementary groups are dropped
     int niceness;      // the least niceness of the child; 0: unchanged
+    const uint64_t *_Nullable limits;  // soft resource limits, in the order of the resources; the hard ones still apply
+    int limit_count;
 };
 
 /// Ignores SIGPIPE, so that writing to a closed connection fails with EPIPE instead of ending the process. Keeps an
