@@ -133,7 +133,7 @@ def run_trials(options, unknown_options):
         site = site_of(options, directory, unknown_options, cluster.mount_gates())
         if options.like_ssh:
             turn_on(nodes[0].cluster)
-            leaves.RESET_PLACES[0] = '"$TMPDIR/home"'
+            leaves.RESET_PLACES[0] = '"${TMPDIR:-/tmp}/home"'
         pool = concurrent.futures.ProcessPoolExecutor(options.parallel, multiprocessing.get_context("fork"))
         try:
             has_scenarios = options.scenarios or not (options.cases or options.only or options.uploads) and site.swift_driver.exists()

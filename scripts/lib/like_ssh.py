@@ -1,16 +1,21 @@
 """Gives a `Cluster` the setting of `up --like-ssh` without an sshd, for tests that kill and restart its agents."""
 
 import json
+from typing import TYPE_CHECKING
 
-from cluster import Client, Cluster, Failure
+from hosts import Failure
+
+# The differential test has another module of this name.
+if TYPE_CHECKING:
+    from cluster import Cluster
 
 
-def turn_on(cluster: Cluster) -> None:
+def turn_on(cluster: "Cluster") -> None:
     """Sends each node the requests of `up`. The login has the cluster's directory as its home."""
     hosts = {"cluster": "coterie", "mark": "test", "hosts": [], "likeSshRevision": 1}
     keep = {"verb": "keep", "name": "coterie", "list": hosts, "login": None, "autostart": False, "likeSsh": True}
     wait = {"verb": "awaitPlainNodes", "nodes": [member["id"] for member in cluster.client().json("members")["members"]]}
-    session = Client(cluster.programs, cluster.directory)
+    session = cluster.client()
     session.environment["LANG"] = "C.UTF-8"
     directories = [cluster.directory / f"{node.name}-ssh" for node in cluster.nodes]
     for node, directory in zip(cluster.nodes, directories, strict=True):
