@@ -30,14 +30,14 @@ printf '#%%Module\nsetenv MESH fine\n' >/srv/modules/mesh
 cat >.bashrc <<'END'
 . /usr/share/modules/init/bash; module use /srv/modules; module load solver 2>/dev/null
 export TZ=JST-9 OMP_NUM_THREADS=3 CUDA_VISIBLE_DEVICES=1 TOKEN=hunter2-secret data=mine EMPTY= ODD=$'$(TZ)\n"two"'
-umask 027; ulimit -Ss 16384
+umask 027; ulimit -Ss 16384 -Sn 512
 END
 """
 PROBES = """
 solve; date -d @0 +%H; echo $OMP_NUM_THREADS $CUDA_VISIBLE_DEVICES; touch ~/own ~/.cache/model /srv/project/result; chgrp lab ~/own
 cat /tmp/reference; fallocate -l 100M /dev/shm/a; rm /dev/shm/a; ls /dev/nvidia1; hostname; getent hosts labstore
 head -c 7 </dev/tcp/10.53.0.1/22; head -c 7 </dev/tcp/127.0.0.1/22; ssh -n labstore hostname 2>/dev/null
-id; /srv/id -u; umask; ulimit -s; module load mesh; echo $MESH
+id; /srv/id -u; umask; ulimit -n; ulimit -s; module load mesh; echo $MESH
 """
 CALLS = """
 import coterie, multiprocessing, os
@@ -71,6 +71,16 @@ ABSOLUTE_OUT = """
 import coterie, os
 with coterie.Executor(1, out="/tmp/out") as pool:
     pool.submit(os.system, "mkdir -p /tmp/out; echo 1 >/tmp/out/result").result()
+    pool.submit(lambda: open("/tmp/study/result", "w").close()).result()
+"""
+SHARED_MEMORY = """
+import coterie, time
+from multiprocessing.shared_memory import SharedMemory
+def call(seconds):
+    SharedMemory(f"tracked{seconds}", create=True, size=1)
+    time.sleep(seconds)
+with coterie.Executor(1, call_timeout=5) as pool:
+    print([pool.submit(call, seconds).exception() is None for seconds in (600, 0)])
 """
 
 
@@ -112,11 +122,11 @@ def test_a_job_sees_what_ssh_sees(programs):
 
         assert "Your jobs run as under ssh, without a sandbox.\n" in desk.run(AGAIN + " --like-ssh")
         expected = desk.run(f"ssh lab1 {shlex.quote('set -e' + PROBES)}")
-        assert expected.startswith("09\n3 1\nstaged\n") and expected.endswith("(lab)\n0\n0027\n16384\nfine\n")
+        assert expected.startswith("09\n3 1\nstaged\n") and expected.endswith("(lab)\n0\n0027\n512\n16384\nfine\n")
         for flags in ("--shell bash", "--strict", "--strict --cache-setup --setup true", "--strict --here", "--strict --file own"):
             assert desk.run(job(PROBES, flags)) == expected, flags
         assert desk.run(job("true", f"--strict --merge {shlex.quote(PROBES)}")) == expected
-        desk.run(job("module list"), code=1, says=["--shell bash"])
+        desk.run(job("module list; true"), says=["--shell bash"])
         assert host.run(f"grep -rlD skip hunter2-secret {DATA} .local | sort") == f"{DATA}/environment\n{DATA}/ssh-login.json\n"
 
         login, own = variables(desk.run("ssh lab1 env -0")), variables(desk.run(job("env -0", "--shell bash")))
@@ -124,7 +134,7 @@ def test_a_job_sees_what_ssh_sees(programs):
         differing = {name for name, _ in login.items() ^ own.items() if not name.startswith("COTERIE_")}
         assert differing == {"PATH", "PWD", "TMPDIR", "SSH_CLIENT", "SSH_CONNECTION"}
         assert desk.run(job("echo $TZ $OMP_NUM_THREADS $CUDA_VISIBLE_DEVICES", "--env TZ=UTC --cpus 2 --gpus 1")) == "UTC 2 1\n"
-        assert desk.run(python(CALLS)) == "".join(f"['JST-9', '{own}', '{other}', None] 0\n" for own, other in ("31", "22", "51"))
+        assert desk.run(python(CALLS)) == "".join(f"['JST-9', '{own}', {other!r}, None] 0\n" for own, other in ((3, None), (2, "2"), (5, None)))
 
         desk.run(CACHED, says=["reused 0 of 3", "up --like-ssh"])
         assert "changed" not in desk.attempt(AGAIN).stderr
@@ -165,6 +175,32 @@ def test_hosts_without_a_sandbox_need_no_further_option(programs):
             desk.run(README.format(on(name)))
             assert desk.run(f"coterie scatter {on(name)} --gpus 1 --index 2 --leaf '{both}' | sort") == "0\n1\n"
             assert desk.run(job("echo $(id -un) $PWD", "--here " + on(name))) == f"{user} /home/ada\n"
+
+
+def test_a_changed_login_reaches_neither_earlier_cache_keys_nor_only_some_hosts(programs):
+    def switch(version):
+        return f"echo 'PATH=$HOME/{version}:$PATH' >.bashrc; {AGAIN}"
+
+    with machines(programs, "lab1", "lab2") as (desk, _, worker):
+        desk.run("for version in v1 v2; do mkdir $version; echo echo $version >$version/tool; chmod +x $version/tool; done")
+        desk.run("coterie up --detach --hosts lab1 --workers lab2 --cores 2 --like-ssh")
+        desk.run(job("tool", "--cache --name missing"), code=1)
+        desk.run(switch("v1"))
+        assert desk.run("coterie gather retry missing") == "v1\n"
+
+        desk.run(job("until [ -e ~/go ]; do sleep 0.1; done", "--detach --name gate"))
+        desk.run(job("tool; true", "--detach --cache --after gate --name later"))
+        worker.firewall("-A INPUT -p tcp --dport 22 -j REJECT --reject-with tcp-reset")
+        desk.run(switch("v2"), says=["lab2: your login has changed"])
+        assert desk.run("touch go; coterie gather result later") == "v1\n"
+        assert desk.run("coterie scatter --cache --index 8 --parallel 4 --leaf 'tool; sleep 0.5'") == "v2\n" * 8
+        until("lab2 is left out", lambda: [member["likeSsh"] for member in desk.json("coterie members")["members"]] == [True, False])
+        worker.firewall("-F INPUT")
+        desk.run(AGAIN)
+        assert desk.run(job("tool", on("lab2"))) == "v2\n"
+
+        desk.run(f"echo ulimit -Sf 1000 >.bashrc; coterie down; {AGAIN}")
+        assert desk.run(job("seq 1000000; ulimit -f", "--strict") + " | tail -n 2") == "1000000\n1000\n"
 
 
 def test_nobody_else_gains_from_the_setting(programs):
@@ -215,8 +251,11 @@ def test_only_the_jobs_own_files_and_processes_go(programs):
         setup = "--cache-setup --setup 'pwd >place'"
         desk.run(f"for _ in 1 2; do coterie scatter {setup} --parallel 2 --index 4 --leaf 'pwd | cmp - place' || exit; done")
         assert desk.run("cd project; PATH=/tmp/env/bin:$PATH " + python(PACKAGES)) == "7 False True\n" * 2
+        desk.run("mkdir /tmp/study; ssh lab1 mkdir /tmp/study")
         for _ in range(2):
-            desk.run("cd project; " + python(ABSOLUTE_OUT), says=["their host's own /tmp/out, where they stay"])
+            desk.run("cd /tmp/study; " + python(ABSOLUTE_OUT), says=["their host's own /tmp/out, where they stay", "own /tmp/study,"])
+        assert desk.run("cd project; " + python(SHARED_MEMORY)) == "[False, True]\n"
+        until("Python has removed its shared memory", lambda: "tracked" not in host.run("ls /dev/shm"))
 
         for name, end in (("cancelled", "coterie gather cancel cancelled"), ("deleted", "coterie down --delete-data")):
             desk.run(job("(env -i setsid sleep 600 &); fallocate -l 80M /dev/shm/large; sleep 601", f"--strict --detach --name {name}"))

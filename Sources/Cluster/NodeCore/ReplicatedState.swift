@@ -173,7 +173,7 @@ struct ReplicatedState: Sendable {
                     scatter.apply(
                         try addingLoginEnvironment(to: command).preparedForCache(scheduling), index: index,
                         now: milliseconds, level: level,
-                        isNameTaken: isTaken, wallTime: queues.wallTime))
+                        isNameTaken: isTaken, wallTime: queues.wallTime, loginChecksum: plainChecksum(for: command)))
             } catch { result = .scheduling(.refused(error.code, error.message, hint: error.hint)) }
         case .credential(let credential):
             result = .credential(credentials.apply(credential, now: milliseconds, level: level))

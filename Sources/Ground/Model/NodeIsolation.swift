@@ -22,8 +22,8 @@ public struct NodeIsolation: OptionSet, Hashable, Sendable {
     /// Why nodes do not admit the pod, as text that follows their names.
     public static func refusal(of pod: PodSpec, byOneNode isOne: Bool) -> String {
         pod.isOfPlainJob
-            ? "\(isOne ? "was" : "were") not given --like-ssh, which only coterie up --hosts can do"
-            : "\(isOne ? "has" : "have") no sandbox, which all but the owner's jobs need, and also those with an image, "
-                + "volumes or sidecars"
+            ? "\(isOne ? "was" : "were") not given --like-ssh with your current login (coterie up does that, through ssh)"
+            : "\(isOne ? "has" : "have") no sandbox (only the owner's jobs run without one, if they have no image, "
+                + "volumes or sidecars)"
     }
 }

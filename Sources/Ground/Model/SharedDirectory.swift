@@ -36,6 +36,12 @@ extension PodSpec {
     /// See ``SharedDirectory/sshAccount``.
     public var isOfPlainJob: Bool { here?.account == SharedDirectory.sshAccount }
 
+    /// The value of ``loginVariable``.
+    public var loginMark: String? {
+        let variable: EnvironmentVariable? = containers.first?.environment.first { $0.name == PodSpec.loginVariable }
+        return if case .literal(let text)? = variable?.value { text } else { nil }
+    }
+
     public var hasLoginEnvironment: Bool {
         here != nil && containers.contains { $0.environment.contains { $0.name == PodSpec.loginVariable } }
     }

@@ -13,7 +13,8 @@ extension Agent {
     var isolation: NodeIsolation {
         var isolation: NodeIsolation = []
         if pods.ssh.login != nil, pods.runtime != nil {
-            isolation = pods.refusal == nil ? .runsPlainJobs : [.runsPlainJobs, .onlyPlainJobs]
+            if !pods.ssh.isOutdated { isolation.insert(.runsPlainJobs) }
+            if pods.refusal != nil { isolation.insert(.onlyPlainJobs) }
         }
         if geteuid() != 0 { isolation.insert(.sharesAccount) }
         if options.sandbox == .none { isolation.insert(.unsandboxed) }
@@ -28,13 +29,14 @@ extension Agent {
             input(.cannotEnforce(pods.unenforced))
             tellHealth()
         }
+        if pods.ssh.login != nil, core.isCurrent { pods.ssh.isOutdated = core.hasOutdatedLogin }
         if isolation != core.isolation { input(.isolation(isolation)) }
     }
 
     func ownerAccess(of pod: PodSpec) -> OwnerAccess {
         let job: ScatterJob? = core.scatterJob(ofPod: pod.name)
         if pod.isOfPlainJob {
-            guard var login = pods.ssh.login else { return OwnerAccess() }
+            guard !core.hasOutdatedLogin, var login = pods.ssh.login?.version(for: pod) else { return OwnerAccess() }
             // The leaf sets these for `--cpus`, unless its container has them.
             if let job, job.spec.resources.cpuMilli > 0, pod.name != ScatterPods.rootName(job.id) {
                 for name in ScatterGatherSpec.threadVariables { login.variables[name] = nil }

@@ -45,7 +45,7 @@ extension Agent {
 
     /// Tells the core whether this host is fit for pods.
     func tellHealth() {
-        let takesNone: Bool = pods.refusal != nil && options.runsPods && !isolation.contains(.runsPlainJobs)
+        let takesNone: Bool = pods.refusal != nil && options.runsPods && !isolation.contains(.onlyPlainJobs)
         let ailment: Ailment? = disk.isLow ? .diskFull : takesNone ? .noSandbox : nil
         guard ailment != toldAilment else { return }
         if ailment == .diskFull {

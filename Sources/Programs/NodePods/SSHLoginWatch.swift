@@ -4,6 +4,8 @@ import Pods
 
 package struct SSHLoginWatch {
     package private(set) var login: SSHLogin?
+    /// Whether the cluster last said that the other hosts have a newer login.
+    package var isOutdated: Bool = false
     private let data: String
     private var stamp: [Int] = []
 

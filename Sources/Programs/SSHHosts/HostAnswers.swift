@@ -137,6 +137,8 @@ struct HostFacts: HostMessage {
     /// The programs that a job without the login environment would find elsewhere than this session.
     var otherPrograms: [String] = []
     var isRoot: Bool = false
+    /// The session's variables differ from those that `--like-ssh` has recorded.
+    var hasChangedLogin: Bool = false
 
     mutating func fields(_ field: inout MessageFields) {
         field("left", &left)
@@ -145,6 +147,7 @@ struct HostFacts: HostMessage {
         field("path", &path)
         field("otherPrograms", &otherPrograms)
         field("root", &isRoot)
+        field("changedLogin", &hasChangedLogin)
     }
 }
 
@@ -200,7 +203,7 @@ struct JoinGrant: HostMessage {
     var warning: String?
 
     mutating func fields(_ field: inout MessageFields) {
-        field("warning", &warning)
+        field("warning", &warning, mayBeAbsent: true)
         field("token", &token)
         field("id", &id)
         field("expires", &expires)

@@ -268,9 +268,10 @@ package final class HostSession {
         return HostFacts(
             left: LeftFile.refusal(in: setup.data)?.description,
             address: setup.hasNode ? try node.address(seeds: []).description : nil,
-            notes: notes, path: String(CRC32C.checksum(path.utf8), radix: 16),
+            notes: notes, path: SSHLogin.checksum(ofPath: path),
             otherPrograms: order.hasLoginEnvironment || order.isLikeSSH
-                ? [] : HostConditions.programs(in: path, hiddenBy: OwnerAccess.usualPath), isRoot: geteuid() == 0)
+                ? [] : HostConditions.programs(in: path, hiddenBy: OwnerAccess.usualPath), isRoot: geteuid() == 0,
+            hasChangedLogin: try order.isLikeSSH && !node.changedVariables().isEmpty)
     }
 
     private func start(_ order: Request.Start) async throws -> AgentStatus {

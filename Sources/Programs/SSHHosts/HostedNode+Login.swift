@@ -19,7 +19,7 @@ extension HostedNode {
 
     /// Gives the node the setting with this session's variables, or takes it away.
     func setLikeSSH(_ isOn: Bool, loop: EventLoop) async throws(CoterieError) {
-        let login: SSHLogin? = isOn ? try currentLogin() : nil
+        let login: SSHLogin? = isOn ? try currentLogin().succeeding(savedLogin) : nil
         guard login != savedLogin else { return }
         guard let login else { return try removeFileDurably(SSHLogin.file(in: data)) }
         try writeFileDurably(SSHLogin.file(in: data), login.document.utf8, mode: 0o600)
@@ -37,6 +37,11 @@ extension HostedNode {
             limits: limits.joined(separator: " "), links: (link.isEmpty ? directory : link) + "/data/t")
     }
 
+    func changedVariables() throws(CoterieError) -> [String] {
+        guard let savedLogin else { return [] }
+        return try SessionVariables().changes(since: savedLogin.variables)
+    }
+
     /// How this session differs from the last one, and from what jobs will get.
     /// - Parameter name: the user's name for the cluster.
     func loginNotes(name: String) throws(CoterieError) -> [String] {
@@ -46,7 +51,7 @@ extension HostedNode {
         }
         let session: SessionVariables = try SessionVariables()
         var notes: [String] = []
-        if let changed = savedLogin.map({ session.changes(since: $0.variables) })?.filter({ $0 != "PATH" }),
+        if case let changed = try changedVariables().filter({ $0 != "PATH" }),
             !changed.isEmpty
         {
             notes.append(

@@ -202,13 +202,16 @@ package final class HostsUp {
         }
         await sound.each(on: loop) { [self] host throws(CoterieError) in
             try await look(at: host)
-            for note in host.facts?.notes ?? [] { writeWarning("\(host.name): \(note)") }
             if let data = wish.data, let directory = host.identity?.directory, isListed(host),
                 !directory.hasPrefix(data + "/")
             {
                 writeWarning("\(host.name): its node stays in \(directory), because --data moves nothing")
             }
             if let left = host.facts?.left { throw CoterieError(.notAllowed, left) }
+        }
+        var told: Set<String> = []
+        for note in hosts.flatMap({ $0.facts?.notes ?? [] }) where told.insert(note).inserted {
+            writeWarning("\(hosts.filter { $0.facts?.notes.contains(note) == true }.names): \(note)")
         }
     }
 
@@ -287,11 +290,16 @@ package final class HostsUp {
         let usual: Bool = current.isEmpty || current.contains(where: \.startsAtBoot)
         survey.cluster.list.setLoginEnvironment(hasLoginEnvironment)
         if let isOn = wish.isLikeSSH { survey.cluster.list.setLikeSSH(isOn) }
+        // A host that was set aside only catches up with the others.
+        let hasChangedLogin: Bool = present.contains {
+            $0.facts?.hasChangedLogin == true && survey.list[$0.node?.id]?.path != nil
+        }
         for host in present {
             survey.enter(
                 host, flags: host.wasRunning ? host.identity?.flags ?? [] : flags(of: host),
                 startsAtBoot: (isListed(host) ? wish.autostart : nil) ?? host.entry?.startsAtBoot ?? usual)
         }
+        if hasChangedLogin { setAside(allBut: present) }
         try survey.saveRecord(of: hosts, name: loginName)
         await present.each(on: loop) { [survey, isLikeSSH] host throws(CoterieError) in
             let answer: KeepAnswer = try await host.link.ask(
@@ -300,6 +308,18 @@ package final class HostsUp {
                     startsAtBoot: host.entry?.startsAtBoot == true, isLikeSSH: isLikeSSH))
             host.autostart = answer.autostart
             for case let note? in [answer.note, answer.exposure] { writeWarning("\(host.name): \(note)") }
+        }
+    }
+
+    /// Keeps plain jobs from the hosts that still have the earlier login, whose results would differ from the others'.
+    private func setAside(allBut present: [ClusterHost]) {
+        for var entry in survey.list.entries
+        where !entry.isRemoved && !present.contains(where: { $0.node?.id == entry.id }) {
+            entry.path = nil
+            survey.cluster.list.update(entry)
+            writeWarning(
+                "\(entry.host.destination): your login has changed, so your jobs leave this host out until up reaches it"
+            )
         }
     }
 

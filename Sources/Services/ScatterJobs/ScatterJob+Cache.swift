@@ -106,10 +106,6 @@ struct CacheRecipe: Hashable {
 }
 
 extension PodSpec {
-    fileprivate var loginMark: EnvironmentVariable? {
-        containers.first?.environment.first { $0.name == PodSpec.loginVariable }
-    }
-
     /// Whether the pod exposes a resource limit or request to its containers, through a variable or a file.
     fileprivate var showsResources: Bool {
         var sources: [EnvironmentVariable.Source] = allContainers.flatMap { $0.environment.map(\.value) }

@@ -69,7 +69,7 @@ public struct ScatterJobMachine: Sendable {
     ///   - wallTime: the leader's clock in milliseconds since 1970, as the log has it.
     public mutating func apply(
         _ command: ScatterJobCommand, index: UInt64, now: UInt64, level: Int = .max, isNameTaken: Bool = false,
-        wallTime: UInt64 = 0
+        wallTime: UInt64 = 0, loginChecksum: String? = nil
     ) -> SchedulingResult {
         switch command.action {
         case .create(var definition):
@@ -101,6 +101,7 @@ public struct ScatterJobMachine: Sendable {
         case .resume: reviewChain(from: command.id, now: now)
         case .pin where running.contains(command.id): changed[command.id] = true
         case .retry:
+            if let loginChecksum { _ = change(command.id) { $0.renewLogin(loginChecksum) } }
             noteReplacedSources(of: command.id)
             reviewChain(from: command.id, now: now)
         default:

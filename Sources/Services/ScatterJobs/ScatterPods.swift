@@ -63,6 +63,8 @@ public struct ScatterPods: Sendable {
     private var directories: AbsentDirectories = AbsentDirectories()
     /// By the key of the job.
     private var growth: [UInt64: LeafGrowth] = [:]
+    /// The jobs that ran at the first plan. They are never refused, because after a restart gossip may not know all nodes yet.
+    private var inherited: Set<String>?
     private let censuses: CensusCache = CensusCache()
     /// The inputs of the last plan, if it had no step and waited for no time. It stands until one of them changes.
     private var rest: (marks: [ChangeMark], nodes: [ScatterNode])?
@@ -97,6 +99,7 @@ public struct ScatterPods: Sendable {
         let marks: [ChangeMark] = [jobs.table.mark, scheduling.changeMark]
         if let rest, rest.marks == marks, rest.nodes == nodes() { return [] }
         rest = nil
+        inherited = inherited ?? Set(jobs.running)
         var owned = Dictionary(uniqueKeysWithValues: jobs.running.map { ($0, [PodRecord]()) })
         for id in scheduling.gathersWithPods where scheduling.gather(id) == nil {
             owned[id] = scheduling.pods(ownedBy: .gather(id))
@@ -117,7 +120,7 @@ public struct ScatterPods: Sendable {
             let awaitsImage: Bool = jobs[id]?.awaitsImage ?? false
             if isRunning, let job = jobs[id], let action = ImageChoice.action(for: job, among: allotment.census.nodes) {
                 planned = [.job(ScatterJobCommand(id, key: job.key, action))]
-            } else if isRunning, pods.isEmpty, let job = jobs[id],
+            } else if isRunning, pods.isEmpty, inherited?.contains(id) == false, let job = jobs[id],
                 let end = job.refusal(byIsolationOf: allotment.census.nodes)
             {
                 planned = [.job(ScatterJobCommand(id, key: job.key, .finish(epoch: job.epoch, end)))]
@@ -223,10 +226,11 @@ public struct ScatterPods: Sendable {
                     $0.view.name == name && $0.isPresent && !$0.view.isCordoned && $0.view.ailment == nil
                 }
         }
-        // After a retry with other resource limits or another node selector, leaves with the old settings may still
+        // After a retry with other resource limits, node selector or login, leaves with the old settings may still
         // exist.
         let outdated: [PodRecord] = pods.filter {
             job.image.isNeeded && $0.spec.workerImage != leaf.workerImage
+                || leaf.isOfPlainJob && $0.spec.loginMark != leaf.loginMark
                 || $0.name != root.name
                     && ($0.spec.containers.first?.resources != leaf.containers.first?.resources
                         || $0.spec.nodeSelector != leaf.nodeSelector)

@@ -7,15 +7,28 @@ import Scheduling
 import Wire
 
 extension ReplicatedState {
-    /// The value of ``PodSpec/loginVariable`` for new jobs; nil if the setting with this key in the list is off.
-    private func pathChecksum(for setting: String, from neededLevel: Int) -> String? {
+    /// The checksums of the hosts' search paths; nil if the setting with this key in the list is off.
+    private func paths(for setting: String, from neededLevel: Int) -> [String]? {
         guard level >= neededLevel, let list = hostList, list[setting] == true else { return nil }
-        let paths: [String] = (list["hosts"]?.arrayValue ?? []).compactMap { $0["path"]?.stringValue }
-        return String(CRC32C.checksum(Set(paths).sorted().encoded), radix: 16)
+        return Set((list["hosts"]?.arrayValue ?? []).compactMap { $0["path"]?.stringValue }).sorted()
     }
 
-    private var loginChecksum: String? { pathChecksum(for: "loginEnv", from: FeatureLevel.loginEnvironment) }
-    private var plainChecksum: String? { pathChecksum(for: "likeSsh", from: FeatureLevel.plainJobs) }
+    /// The value of ``PodSpec/loginVariable`` for new jobs with `--login-env`.
+    private var loginChecksum: String? {
+        paths(for: "loginEnv", from: FeatureLevel.loginEnvironment).map {
+            String(CRC32C.checksum($0.encoded), radix: 16)
+        }
+    }
+
+    /// The same for plain jobs. It lists the checksums, so that each node can find the login that the job began with.
+    private var plainChecksum: String? {
+        paths(for: "likeSsh", from: FeatureLevel.plainJobs)?.joined(separator: " ").clipped(1_024)
+    }
+
+    /// A retry takes the current login, because a wrong `PATH` may be why the job has failed.
+    func plainChecksum(for command: ScatterJobCommand) -> String? {
+        if case .retry = command.action { plainChecksum } else { nil }
+    }
 
     var hasPlainJobs: Bool { plainChecksum != nil }
     var hasLoginEnvironment: Bool { loginChecksum != nil || hasPlainJobs }
@@ -35,6 +48,13 @@ extension ReplicatedState {
 extension NodeCore {
     public var hasLoginEnvironment: Bool { state.hasLoginEnvironment }
     public var hasPlainJobs: Bool { state.hasPlainJobs }
+
+    /// Whether the list has this node without a `PATH`: `up` has found a changed login elsewhere, and has not reached it.
+    public var hasOutdatedLogin: Bool {
+        state.hostList?["hosts"]?.arrayValue?.contains {
+            $0["id"] == .string(options.id.description) && $0["path"] == nil
+        } ?? false
+    }
 }
 
 extension AccessTable {
