@@ -25,7 +25,18 @@ extension Integration {
         private func processes(_ node: String) -> [Int32] { ProcessTable.processes(running: "--data \(node) ") }
 
         private func kill9(_ node: String) async throws {
+            // The console ends with its agent.
+            let killed = processes(node) + ProcessTable.processes(running: "unix:\(node)/agent.sock --node")
             for pid in processes(node) { kill(pid, SIGKILL) }
+            // A dying process loses its command line before its last thread has closed its ports.
+            try await eventually("\(node) has closed its ports") {
+                killed.allSatisfy { pid in
+                    guard let status = try? String(contentsOfFile: "/proc/\(pid)/status", encoding: .utf8) else {
+                        return true
+                    }
+                    return status.contains("State:\tZ") && status.contains("Threads:\t1\n")
+                }
+            }
             try await eventually("\(node) has ended") { self.processes(node).isEmpty }
         }
 

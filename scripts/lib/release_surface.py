@@ -174,6 +174,7 @@ def running_node(node: Node) -> Iterator[str]:
     for path in CONSOLE_ROUTES:
         yield from route(f"console GET {path}", node.http_port, "GET " + path.replace("GATHER", gather))
     if has_level(client, 4):
+        until("the queues have a history", lambda: any(".tubes[].rows" in line for line in route("", node.http_port, "GET /v1/history/queues")))
         for path in LEVEL_4_ROUTES:
             yield from route(f"console GET {path}", node.http_port, f"GET {path}")
         for command in LEVEL_4_COMMANDS:
