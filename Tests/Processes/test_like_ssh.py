@@ -188,18 +188,23 @@ def test_a_changed_login_reaches_neither_earlier_cache_keys_nor_only_some_hosts(
         desk.run(switch("v1"))
         assert desk.run("coterie gather retry missing") == "v1\n"
 
+        desk.run("coterie scatter --retries 0 --index 2 --name half --leaf 'tool && [ $COTERIE_SHARD$(tool) != 1v1 ]'", code=7)
         desk.run(job("until [ -e ~/go ]; do sleep 0.1; done", "--detach --name gate"))
         desk.run(job("tool; true", "--detach --cache --after gate --name later"))
         worker.firewall("-A INPUT -p tcp --dport 22 -j REJECT --reject-with tcp-reset")
         desk.run(switch("v2"), says=["lab2: your login has changed"])
         assert desk.run("touch go; coterie gather result later") == "v1\n"
+        assert desk.run("coterie gather retry half", says=["with the earlier login"]) == "v1\nv2\n"
+        desk.run(job("until [ -e ~/go2 ]; do sleep 0.1; done", "--detach --name gate2"))
+        desk.run(job("tool", "--detach --cache --after gate2 --name missed " + on("lab2")))
         assert desk.run("coterie scatter --cache --index 8 --parallel 4 --leaf 'tool; sleep 0.5'") == "v2\n" * 8
         until("lab2 is left out", lambda: [member["likeSsh"] for member in desk.json("coterie members")["members"]] == [True, False])
         worker.firewall("-F INPUT")
-        desk.run(AGAIN)
-        assert desk.run(job("tool", on("lab2"))) == "v2\n"
+        desk.run(switch("v1"), says=["PATH has changed"])
+        desk.run("touch go2; coterie gather result missed", code=1, says=["no node has the login"])
+        assert desk.run("coterie gather retry missed") == "v1\n"
 
-        desk.run(f"echo ulimit -Sf 1000 >.bashrc; coterie down; {AGAIN}")
+        desk.run(f"echo ulimit -Sf 1000 >>.bashrc; coterie down; {AGAIN}", says=["changed: ulimit ("])
         assert desk.run(job("seq 1000000; ulimit -f", "--strict") + " | tail -n 2") == "1000000\n1000\n"
 
 

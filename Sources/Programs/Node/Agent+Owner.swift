@@ -10,6 +10,12 @@ import ScatterJobs
 import Transport
 
 extension Agent {
+    /// The directory that `up --hosts` has made for this node; nil for other nodes.
+    private var hostedDirectory: String? {
+        let parent: String = directory.path + "/.."
+        return access(parent + "/made-by-up", F_OK) == 0 ? parent : nil
+    }
+
     var isolation: NodeIsolation {
         var isolation: NodeIsolation = []
         if pods.ssh.login != nil, pods.runtime != nil {
@@ -35,14 +41,7 @@ extension Agent {
 
     func ownerAccess(of pod: PodSpec) -> OwnerAccess {
         let job: ScatterJob? = core.scatterJob(ofPod: pod.name)
-        if pod.isOfPlainJob {
-            guard !core.hasOutdatedLogin, var login = pods.ssh.login?.version(for: pod) else { return OwnerAccess() }
-            // The leaf sets these for `--cpus`, unless its container has them.
-            if let job, job.spec.resources.cpuMilli > 0, pod.name != ScatterPods.rootName(job.id) {
-                for name in ScatterGatherSpec.threadVariables { login.variables[name] = nil }
-            }
-            return OwnerAccess(login)
-        }
+        if pod.isOfPlainJob { return plainAccess(of: pod, job) }
         let isOwners: Bool = job.map { core.isAdministrator(jobOwner: $0.owner) } ?? false
         let hosted: String? = hostedDirectory
         var access: OwnerAccess = OwnerAccess()
@@ -62,6 +61,18 @@ extension Agent {
             access.hideKeys(in: [listed, environmentVariable("HOME")].compactMap { $0 })
         }
         return access
+    }
+
+    private func plainAccess(of pod: PodSpec, _ job: ScatterJob?) -> OwnerAccess {
+        guard !core.hasOutdatedLogin, let saved = pods.ssh.login, let job else { return OwnerAccess() }
+        let isRoot: Bool = pod.name == ScatterPods.rootName(job.id)
+        let takesAny: Bool = isRoot && job.spec.merge == nil || core.admitsNewPaths(job)
+        guard var login = saved.version(for: pod) ?? (takesAny ? saved.current : nil) else { return .changedLogin }
+        // The leaf sets these for `--cpus`, unless its container has them.
+        if job.spec.resources.cpuMilli > 0, !isRoot {
+            for name in ScatterGatherSpec.threadVariables { login.variables[name] = nil }
+        }
+        return OwnerAccess(login)
     }
 
     var joinWarning: String? {

@@ -37,9 +37,6 @@ public final class Agent {
     lazy var imageHandover: ImageHandover = ImageHandover(
         loop: loop, directory: directory, program: options.programs.coterie)
     var hasHandedOver: Bool = false
-    /// The directory that `up --hosts` has made for this node; nil for other nodes.
-    lazy var hostedDirectory: String? =
-        access(directory.path + "/../made-by-up", F_OK) == 0 ? directory.path + "/.." : nil
     lazy var gpuWatch: GPUWatch = GPUWatch(loop: loop, options: options)
     lazy var usage: UsageController = UsageController(loop: loop, directory: directory) { [pods] in
         pods.runtime?.usageSources ?? []

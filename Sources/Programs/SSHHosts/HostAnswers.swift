@@ -137,7 +137,7 @@ struct HostFacts: HostMessage {
     /// The programs that a job without the login environment would find elsewhere than this session.
     var otherPrograms: [String] = []
     var isRoot: Bool = false
-    /// The session's variables differ from those that `--like-ssh` has recorded.
+    /// The session differs from the one that `--like-ssh` has recorded.
     var hasChangedLogin: Bool = false
 
     mutating func fields(_ field: inout MessageFields) {

@@ -271,7 +271,7 @@ package final class HostSession {
             notes: notes, path: SSHLogin.checksum(ofPath: path),
             otherPrograms: order.hasLoginEnvironment || order.isLikeSSH
                 ? [] : HostConditions.programs(in: path, hiddenBy: OwnerAccess.usualPath), isRoot: geteuid() == 0,
-            hasChangedLogin: try order.isLikeSSH && !node.changedVariables().isEmpty)
+            hasChangedLogin: try order.isLikeSSH && !node.loginChanges().isEmpty)
     }
 
     private func start(_ order: Request.Start) async throws -> AgentStatus {

@@ -37,9 +37,9 @@ extension HostedNode {
             limits: limits.joined(separator: " "), links: (link.isEmpty ? directory : link) + "/data/t")
     }
 
-    func changedVariables() throws(CoterieError) -> [String] {
+    func loginChanges() throws(CoterieError) -> [String] {
         guard let savedLogin else { return [] }
-        return try SessionVariables().changes(since: savedLogin.variables)
+        return try currentLogin().changes(since: savedLogin)
     }
 
     /// How this session differs from the last one, and from what jobs will get.
@@ -51,11 +51,15 @@ extension HostedNode {
         }
         let session: SessionVariables = try SessionVariables()
         var notes: [String] = []
-        if case let changed = try changedVariables().filter({ $0 != "PATH" }),
-            !changed.isEmpty
-        {
+        let changed: [String] = try loginChanges()
+        if changed.contains("PATH") {
+            let others: String = changed.count > 1 ? ", and with it: \(listed(changed.filter { $0 != "PATH" }))" : ""
             notes.append(
-                "these variables of your login have changed: \(listed(changed)) "
+                "your PATH has changed\(others) (submitted jobs and open Python pools keep the earlier login; "
+                    + "if results were cached with this PATH and other values, use --refresh)")
+        } else if !changed.isEmpty {
+            notes.append(
+                "these parts of your login have changed: \(listed(changed)) "
                     + "(the cache does not notice that; if results depend on them, run those jobs with --refresh)")
         }
         if !session.undecodable.isEmpty {

@@ -52,8 +52,4 @@ struct SessionVariables {
         transientNames.contains(name) || transientPrefixes.contains(where: name.hasPrefix)
             || name == "KRB5CCNAME" && value.hasPrefix("FILE:/tmp/krb5cc_")
     }
-
-    func changes(since earlier: [String: String]) -> [String] {
-        Set(values.keys).union(earlier.keys).filter { values[$0] != earlier[$0] }.sorted()
-    }
 }

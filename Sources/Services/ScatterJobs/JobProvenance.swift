@@ -159,6 +159,7 @@ extension ScatterJob {
             files.map(\.digest) != earlier.files.map(\.digest) ? "files" : nil,
             spec.leaf != earlier.spec.leaf ? "leaf" : nil, spec.setup != earlier.spec.setup ? "setup" : nil,
             spec.environment != earlier.spec.environment ? "variables" : nil,
+            leafPod?.loginMark != earlier.leafPod?.loginMark ? "login" : nil,
         ].compactMap { $0 }
         guard !changed.isEmpty, !earlier.done.isEmpty else { return nil }
         return "\(earlier.done.count) of \(shardCount) shards keep the results that they made with the earlier "

@@ -12,14 +12,6 @@ extension ScatterJob {
         }
     }
 
-    mutating func renewLogin(_ checksum: String) -> SchedulingResult {
-        guard leafPod?.isOfPlainJob == true, leafPod?.loginMark != checksum else { return .unchanged }
-        return forgettingStaleKeys { job in
-            job.useLoginEnvironment(checksum)
-            return .done
-        }
-    }
-
     /// The end of a new job if only their ``NodeIsolation`` keeps nodes from taking it, and no other node suits it, not even
     /// one that is down. A job that has begun waits instead.
     func refusal(byIsolationOf nodes: [ScatterNode]) -> JobEnd? {

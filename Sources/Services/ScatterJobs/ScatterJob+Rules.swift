@@ -13,7 +13,10 @@ extension ScatterJob {
         return isSubmitted ? nil : fedAt + UInt64(clamping: ScatterJobMachine.clientTimeout.milliseconds)
     }
 
-    mutating func apply(_ action: ScatterJobCommand.Action, now: UInt64, level: Int) -> SchedulingResult {
+    /// - Parameter loginChecksum: the login that a retry gives a plain job.
+    mutating func apply(_ action: ScatterJobCommand.Action, now: UInt64, level: Int, loginChecksum: String? = nil)
+        -> SchedulingResult
+    {
         switch action {
         case .feed(let feed): return take(feed, now: now)
         case .claim:
@@ -38,7 +41,13 @@ extension ScatterJob {
             return finish(end, now: now)
         case .retry(let retry):
             let earlier: ScatterJob = self
-            let result: SchedulingResult = forgettingStaleKeys { $0.take(retry, now: now, level: level) }
+            let result: SchedulingResult = forgettingStaleKeys { job in
+                let result: SchedulingResult = job.take(retry, now: now, level: level)
+                if result == .done, let loginChecksum, job.leafPod?.isOfPlainJob == true {
+                    job.useLoginEnvironment(loginChecksum)
+                }
+                return result
+            }
             if result == .done { noteRetry(of: earlier) }
             return result
         case .deliver(let position, let isWhole, let run):

@@ -90,7 +90,9 @@ public struct ScatterJobMachine: Sendable {
             return refusal
         }
         let wasRunning: Bool = running.contains(command.id)
-        let result: SchedulingResult = change(command.id) { $0.apply(command.action, now: now, level: level) }
+        let result: SchedulingResult = change(command.id) {
+            $0.apply(command.action, now: now, level: level, loginChecksum: loginChecksum)
+        }
         guard result == .done else { return result }
         switch command.action {
         case .commit(let commit) where commit.cacheKeys != .absent: supersede(commit.superseded, by: command.id)
@@ -101,7 +103,6 @@ public struct ScatterJobMachine: Sendable {
         case .resume: reviewChain(from: command.id, now: now)
         case .pin where running.contains(command.id): changed[command.id] = true
         case .retry:
-            if let loginChecksum { _ = change(command.id) { $0.renewLogin(loginChecksum) } }
             noteReplacedSources(of: command.id)
             reviewChain(from: command.id, now: now)
         default:

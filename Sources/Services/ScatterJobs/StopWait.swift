@@ -18,10 +18,17 @@ extension ScatterJob {
         return min(max(period, .zero), StopWait.longest)
     }
 
-    /// The leaf pod for those who follow the job's record. It has only what ``stopWait`` needs, because the whole pod may
-    /// contain Secrets. Every release can decode it, which a new field of the record would not allow.
+    /// The leaf pod for those who follow the job's record. It has only what ``stopWait`` and ``mixedResultsWarning(since:)``
+    /// need, because the whole pod may contain Secrets. Every release can decode it, which a new field of the record would
+    /// not allow.
     var leafPodForFollowers: PodSpec? {
-        guard let leafPod, leafPod.terminationGracePeriod != PodSpec.defaultGracePeriod else { return nil }
-        return PodSpec(name: leafPod.name, containers: [], terminationGracePeriod: leafPod.terminationGracePeriod)
+        guard let leafPod else { return nil }
+        var pod = PodSpec(name: leafPod.name, containers: [], terminationGracePeriod: leafPod.terminationGracePeriod)
+        guard leafPod.isOfPlainJob, let mark = leafPod.loginMark else {
+            return pod.terminationGracePeriod == PodSpec.defaultGracePeriod ? nil : pod
+        }
+        pod.containers = [ContainerSpec(name: "leaf", image: ImageReference.host)]
+        pod.set(EnvironmentVariable(name: PodSpec.loginVariable, value: .literal(mark)))
+        return pod
     }
 }

@@ -7,6 +7,7 @@ struct UnenforcedLimits {
     /// Maps the reason in a rejected pod's status to the message with which the job fails if all nodes reject it.
     private static let failures: [String: String] = [
         PodStatus.limitNotEnforceable: "no node can enforce the job's limits",
+        "LoginChanged": "no node has the login with which the job was submitted",
         "NoRoomForFiles": "no node has room for the job's files",
         "DirectoryNotShared": "no node can run the job in its directory",
     ]

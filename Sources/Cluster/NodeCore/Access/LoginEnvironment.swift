@@ -21,7 +21,7 @@ extension ReplicatedState {
     }
 
     /// The same for plain jobs. It lists the checksums, so that each node can find the login that the job began with.
-    private var plainChecksum: String? {
+    fileprivate var plainChecksum: String? {
         paths(for: "likeSsh", from: FeatureLevel.plainJobs)?.joined(separator: " ").clipped(1_024)
     }
 
@@ -48,6 +48,14 @@ extension ReplicatedState {
 extension NodeCore {
     public var hasLoginEnvironment: Bool { state.hasLoginEnvironment }
     public var hasPlainJobs: Bool { state.hasPlainJobs }
+
+    /// Whether a plain job may use a host that was added with another `PATH`. Its cache keys would not cover that, and after
+    /// a change of the login it would mix the old with the new.
+    public func admitsNewPaths(_ job: ScatterJob) -> Bool {
+        !job.spec.cache
+            && Set((job.leafPod?.loginMark ?? "").split(separator: " "))
+                .isSubset(of: (state.plainChecksum ?? "").split(separator: " "))
+    }
 
     /// Whether the list has this node without a `PATH`: `up` has found a changed login elsewhere, and has not reached it.
     public var hasOutdatedLogin: Bool {
