@@ -31,8 +31,8 @@ public final class GatherLeaf: SuppliedContainer {
     private let disk: FullDisk
     /// The failures that wait for the answer of ``disk``. No shard starts meanwhile.
     private var openFailures: Int = 0
-    /// The callbacks of ``stop(_:)``.
     private var isStoppingIdleProgram: Bool = false
+    /// The callbacks of ``stop(_:)``.
     private var afterExit: [() -> Void] = []
 
     public init(

@@ -24,8 +24,8 @@ struct WorkspacePreparation {
 
     func run() async throws(CoterieError) -> Outcome {
         let hasOwnHome: Bool = job.spec.cacheSetup && job.spec.setup != nil
-        // Only an overlay can tell what a setup has changed. For plain jobs, see ``SetupResult/init(ofPlain:)``.
         let isPlain: Bool = PlainContainer.isCurrent
+        // Only an overlay can tell what a setup has changed. For plain jobs, see ``SetupResult/init(ofPlain:)``.
         let cachesSetup: Bool = hasOwnHome && !job.spec.copyFiles && !(isPlain && job.baseFiles.isEmpty)
         let node: NodeFiles? = job.fileArchives.isEmpty && !hasOwnHome ? nil : NodeFiles(job, handle)
         defer { node?.close() }
