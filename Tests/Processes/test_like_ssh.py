@@ -4,6 +4,7 @@ import json
 import shlex
 
 import like_ssh
+import pytest
 from cluster import until
 from ssh_desk import HOME_POD, configure_sshd, denying, job, machines, python
 
@@ -299,6 +300,20 @@ def test_what_a_shard_mounts_or_links_is_not_cleaned(new_cluster):
             cluster.client().run("scatter", "--strict", "--index", "1", "--workdir", "project", "--leaf", line)
             until("its pods have ended", lambda: not cluster.client().json("get", "pods")["items"])
             assert [path.name for path in (cluster.directory / "store").iterdir()] == ["kept"], line
+
+
+@pytest.mark.parametrize("inputs", [("--files", "data/a"), ("--strict", "--files", "data/a"), ("--files", "data/folder")])
+def test_an_input_is_not_removed_from_a_directory_that_has_replaced_its_own(new_cluster, inputs):
+    with new_cluster(1, tmpfs="200m") as cluster:
+        like_ssh.turn_on(cluster)
+        paths = [cluster.directory / top / name for top in ("data", "store") for name in ("a", "folder/b")]
+        for path in paths:
+            path.parent.mkdir(parents=True)
+            path.write_text("kept")
+        for line in ("rm -r data; ln -s ~/store data", "mount --bind ~/store data"):
+            cluster.client().run("scatter", *inputs, "--setup", "mkdir data", "--leaf", f'test -e "$1"; {line}')
+            until("its pods have ended", lambda: not cluster.client().json("get", "pods")["items"])
+            assert [path for path in paths if not path.exists()] == [], line
 
 
 def test_a_job_with_a_long_name_runs_without_a_sandbox(new_cluster):

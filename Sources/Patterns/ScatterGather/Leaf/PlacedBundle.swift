@@ -14,7 +14,7 @@ final class PlacedBundle: @unchecked Sendable {
     private let headBytes: Int
     private let directory: String
     /// The paths that unpacking has created, without those below another such path. Removing them removes the bundle.
-    private var roots: [RawPath] = []
+    private var roots: [PlacedPath] = []
     private var watch: DirectoryWatch?
 
     private var reader = TarReader()
@@ -52,7 +52,7 @@ final class PlacedBundle: @unchecked Sendable {
     /// Removes the bundle's files. Returns those among them that the command has created or changed.
     func remove() -> [RawPath] {
         let written: [RawPath] = watch?.written() ?? []
-        for root in roots { (RawPath(directory) / root).remove() }
+        for root in roots where root.isInSameDirectory { (RawPath(directory) / root.path).remove() }
         return written
     }
 
@@ -88,7 +88,7 @@ final class PlacedBundle: @unchecked Sendable {
         for name in entry.path.pathComponents() {
             path = path / RawPath(name)
             guard FileStamp(RawPath(directory) / path) == nil else { continue }
-            if !isBelowLastRoot(path) { roots.append(path) }
+            if !isBelowLastRoot(path) { roots.append(PlacedPath(path, in: directory)) }
             try writer?.take([UInt8](repeating: 0, count: padding) + entry.header)
             padding = if case .file(let bytes) = entry.kind { TarEntry.padding(after: bytes) } else { 0 }
             return
@@ -97,7 +97,7 @@ final class PlacedBundle: @unchecked Sendable {
     }
 
     private func isBelowLastRoot(_ path: RawPath) -> Bool {
-        roots.last.map { path.c.starts(with: $0.c.dropLast() + [47]) } ?? false
+        roots.last.map { path.c.starts(with: $0.path.c.dropLast() + [47]) } ?? false
     }
 
     /// Whether the file that already exists at the entry's path matches the entry. For a regular file, this checks the
@@ -130,7 +130,7 @@ final class PlacedBundle: @unchecked Sendable {
         guard reader.isComplete else { throw CoterieError(.badInput, "the shard's files are incomplete") }
         try writer?.take([UInt8](repeating: 0, count: padding) + TarEntry.end)
         try writer?.finish()
-        watch = DirectoryWatch(RawPath(directory), roots: roots)
+        watch = DirectoryWatch(RawPath(directory), roots: roots.map(\.path))
         watch?.written()
     }
 

@@ -37,7 +37,7 @@ final class Workspace: @unchecked Sendable {
     /// Detects writes to the parts of the working directory that are not restored after each shard.
     private var watch: DirectoryWatch
     private let mountWatch: MountWatch = MountWatch()
-    private var placed: (path: RawPath, stamp: FileStamp?)?
+    private var placed: (input: PlacedPath, stamp: FileStamp?)?
     private var arriving: RawPath?
 
     init(scratch: String) throws(CoterieError) {
@@ -152,7 +152,9 @@ final class Workspace: @unchecked Sendable {
             throw PlacedBundle.conflict(head.path)
         }
         var offset: UInt64 = start
-        defer { if isShippable(head.path) { placed = (RawPath(head.path), FileStamp(target)) } }
+        defer {
+            if isShippable(head.path) { placed = (PlacedPath(RawPath(head.path), in: directory), FileStamp(target)) }
+        }
         repeat {
             let bytes = try shard.read(at: offset, limit: 1 << 20)
             try writeShippedFile(head.path, below: directory, isExecutable: false, bytes, isFirst: offset == start)
@@ -201,9 +203,9 @@ final class Workspace: @unchecked Sendable {
         var discarded: [RawPath] = []
         tree.mounts = mountWatch.points()
         for index in neighbours.indices { neighbours[index].mounts = tree.mounts }
-        if let placed, let stamp = FileStamp(work / placed.path) {
-            if placed.stamp.map(stamp.isWritten(since:)) ?? true { discarded.append(placed.path) }
-            (work / placed.path).remove()
+        if let placed, placed.input.isInSameDirectory, let stamp = FileStamp(work / placed.input.path) {
+            if placed.stamp.map(stamp.isWritten(since:)) ?? true { discarded.append(placed.input.path) }
+            (work / placed.input.path).remove()
         }
         placed = nil
         // Scripts for batch systems often end by removing `$TMPDIR`.
