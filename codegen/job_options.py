@@ -4,6 +4,8 @@ An option that is only passed on needs one row, and its name under one of the `H
 root and the leaves find it in their `ScatterGatherSpec`. With a row in `RETRY_OPTIONS`, a retry can change it too.
 """
 
+from dataclasses import replace
+
 from . import kinds
 from .schema import UNLIMITED, Absent, As, Client, DefaultSharder, Field, Heading, Option, Retry, Rule, Via
 
@@ -71,6 +73,10 @@ OPTIONS = [
     Option(
         "retries", kinds.COUNT, "Attempts after the first (default 3).", Field(8, default=str(CONSTANTS["defaultRetries"])), level=1,
         range=(0, 100), is_always_expanded=True, manifest=As(help="Further attempts of a shard that failed. Default 3."),
+    ),
+    Option(
+        "checkpoint", kinds.TEXT, "A file in the shard's directory. Its newest version that was renamed into place is put back for the next attempt.",
+        Field(137), level=7, value_name="file",
     ),
     Option("failFast", kinds.SWITCH, "Stop the job when a shard has failed for good; finished shards are kept.", Field(90)),
     Option(
@@ -312,11 +318,13 @@ OPTIONS = [
 
 #: What a retry can change, beside the commands and the files. Nodes check the ranges in this order.
 RETRY_OPTIONS = [
-    Retry("memory", 1, level=3, is_removable=True, range=(0, 2**50), refusal="the memory limit is out of range"),
+    Retry("memory", 1, level=3, is_removable=True, range=(0, 2**50), refusal="the memory limit is out of range",
+          update="Memory that the leaves of later attempts reserve, and may use."),
     Retry("cpus", 2, level=3, is_removable=True, refusal="a shard has 0.01 to 1024 cores"),
     Retry("gpus", 9, level=3, is_removable=True, refusal="a shard has at most 64 GPUs", http_range=(0, 64)),
-    Retry("retries", 5, level=3, help="Attempts after the first.", refusal="a shard has 0 to 100 retries"),
-    Retry("shardTimeout", 3, level=3, is_removable=True, range=(0, ANY_TIME[1]), refusal="a time limit is out of range"),
+    Retry("retries", 5, level=3, help="Attempts after the first.", refusal="a shard has 0 to 100 retries", update="Attempts after the first."),
+    Retry("shardTimeout", 3, level=3, is_removable=True, range=(0, ANY_TIME[1]), refusal="a time limit is out of range",
+          update="Longest time of one attempt, which for running ones can only rise."),
     Retry(
         "deadline", 4, level=3, help="Longest time of this run.", is_removable=True, range=(0, ANY_TIME[1]),
         refusal="a time limit is out of range",
@@ -326,7 +334,12 @@ RETRY_OPTIONS = [
     Retry("failFast", 8, level=3, help="Whether to stop at the first shard that fails for good."),
     Retry("on", 10, help="Tags that the leaves' nodes must have, instead of those of the job.", cli_form="KEY=VALUE"),
     Retry("copyFiles", 11, help="Whether each leaf gets a plain copy of the shipped files, however large."),
+    Retry("minSuccess", 12, level=7, help="The share of shards that must succeed, 0 to 1. If enough have, no shard runs.",
+          refusal="the share of shards that must succeed is 0 to 1", update="The share of shards that must succeed, 0 to 1."),
 ]
+
+#: What `gather update` can change in a running job, beside the number of shards that run at once.
+UPDATE_OPTIONS = [replace(retry, help=retry.update) for retry in RETRY_OPTIONS if retry.update]
 
 #: The sections of `coterie scatter --help`, in their order.
 HEADINGS = [
@@ -344,7 +357,7 @@ HEADINGS = [
         ),
     ),
     Heading("Results", ("merge", "mergeFiles", "outputHeader", "unordered", "out", "summary", "cache", "refresh", "keep", "intermediate", "copies")),
-    Heading("Failures", ("retries", "okExit", "failFast", "minSuccess", "shardTimeout", "deadline", "hedge", "propagate")),
+    Heading("Failures", ("retries", "checkpoint", "okExit", "failFast", "minSuccess", "shardTimeout", "deadline", "hedge", "propagate")),
     Heading("Resources", ("parallel", "cpus", "memory", "gpus", "on")),
     Heading("Job", ("name", "detach", "after")),
 ]
@@ -403,6 +416,13 @@ RULES = [
         "to give every shard that job's files, use {fileFrom}",
     ),
     Rule("here", "here != nil && !(fromFiles + fileFrom + each).isEmpty", "ships nothing, so it cannot take the files of another job"),
+    Rule("checkpoint", "checkpoint.map(ScatterGatherSpec.isCheckpointPath) == false", "needs a relative path inside the shard's directory, without . or .."),
+    Rule("checkpoint", "checkpoint != nil && hedge ?? .off != .off", "does not go with {hedge}, because two attempts would replace each other's file"),
+    Rule(
+        "checkpoint", "checkpoint != nil && here != nil", "does not go with {here}, where all shards have one directory",
+        "let each shard keep a file of its own there, which every node sees",
+    ),
+    Rule("checkpoint", "checkpoint != nil && streamLeaf", "does not go with {streamLeaf}, whose one program answers many shards"),
     Rule("frames", "frames && !streamLeaf", "needs {streamLeaf}"),
     Rule("tagged", "tagged && !streamLeaf", "needs {streamLeaf}"),
     Rule("tagged", "tagged && frames", "does not go with {frames}", "give only one"),

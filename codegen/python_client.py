@@ -1,10 +1,10 @@
-"""Generates the keywords of the Python client's `Cluster.submit` and `Job.retry`."""
+"""Generates the keywords of the Python client's `Cluster.submit`, `Job.retry` and `Job.update`."""
 
 import re
 import textwrap
 
 from . import kinds
-from .job_options import BY_NAME, DEFAULT_SHARDERS, RETRY_OPTIONS
+from .job_options import BY_NAME, DEFAULT_SHARDERS, RETRY_OPTIONS, UPDATE_OPTIONS
 from .schema import As, Client, Option, Retry, Via
 from .text import NOTICE, applied, declared, form, help_text, indented, quoted, retry_help
 
@@ -35,10 +35,22 @@ def retry_field(retry: Retry) -> str:
     return f"{quoted(option.name_in(PYTHON))}: ({quoted(option.name_in(HTTP))}, lambda value: {value}),"
 
 
+def parameters(options: list[Retry]) -> str:
+    named = (BY_NAME[retry.option] for retry in options)
+    return indented((f"{option.name_in(PYTHON)}: {form(option, PYTHON).type} | None = None," for option in named), 2)
+
+
+def descriptions(options: list[Retry]) -> str:
+    return indented((f"{BY_NAME[retry.option].name_in(PYTHON)}: {retry_help(retry, PYTHON)}" for retry in options), 2)
+
+
+def entries(options: list[Retry]) -> str:
+    names = (BY_NAME[retry.option].name_in(PYTHON) for retry in options)
+    return indented((f"{quoted(name)}: {name}," for name in names), 3)
+
+
 def retrier() -> str:
-    names = [BY_NAME[retry.option].name_in(PYTHON) for retry in RETRY_OPTIONS]
-    types = [form(BY_NAME[retry.option], PYTHON).type for retry in RETRY_OPTIONS]
-    return f'''#: The same as `FIELDS`, for the request that retries a job.
+    return f'''#: The same as `FIELDS`, for the requests that retry and update a job.
 RETRY_FIELDS: dict[str, tuple[str, Callable[[Any], object]]] = {{
 {indented(map(retry_field, RETRY_OPTIONS), 1)}
 }}
@@ -52,22 +64,43 @@ class Retrier(abc.ABC):
         merge: str | None = None,
         workdir: StrPath | None = None,
         files: Iterable[StrPath] = (),
-{indented((f"{name}: {type} | None = None," for name, type in zip(names, types, strict=True)), 2)}
+{parameters(RETRY_OPTIONS)}
+        checkpoints: Literal["keep", "drop"] | None = None,
     ) -> None:
         """Runs the shards that have no result again, optionally with a corrected command or other settings.
 
         `workdir` and `files` replace all files of the job. With `merge` alone, a job that succeeded runs only its merge.
 
-{indented((f"{name}: {retry_help(retry, PYTHON)}" for name, retry in zip(names, RETRY_OPTIONS, strict=True)), 2)}
+{descriptions(RETRY_OPTIONS)}
+        checkpoints: Whether shards continue from their checkpoints. A retry that changes what they run must say so.
         """
-        self._retry(command, merge, workdir, files, {{
-{indented((f"{quoted(name)}: {name}," for name in names), 3)}
+        self._retry(command, merge, workdir, files, checkpoints, {{
+{entries(RETRY_OPTIONS)}
+        }})
+
+    def update(
+        self,
+        *,
+        parallel: int | Literal["all"] | None = None,
+{parameters(UPDATE_OPTIONS)}
+    ) -> None:
+        """Changes a running job without ending a shard.
+
+        parallel: The most shards that run at once. 0 holds the job, and "all" removes the cap.
+{descriptions(UPDATE_OPTIONS)}
+        """
+        self._update(parallel, {{
+{entries(UPDATE_OPTIONS)}
         }})
 
     @abc.abstractmethod
     def _retry(
-        self, command: str | None, merge: str | None, workdir: StrPath | None, files: Iterable[StrPath], changes: dict[str, Any]
+        self, command: str | None, merge: str | None, workdir: StrPath | None, files: Iterable[StrPath], checkpoints: str | None,
+        changes: dict[str, Any],
     ) -> None: ...
+
+    @abc.abstractmethod
+    def _update(self, parallel: int | str | None, changes: dict[str, Any]) -> None: ...
 '''
 
 

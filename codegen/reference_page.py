@@ -31,7 +31,10 @@ def page() -> str:
         for client, default in DEFAULT_SHARDERS.items()
     ]
     clients = [client for client in Client if client is not Client.MANIFEST]
-    retries = [row(*(f"`{BY_NAME[retry.option].name_in(client)}`" for client in clients), str(retry.level)) for retry in RETRY_OPTIONS]
+    retries = [
+        row(*(f"`{BY_NAME[retry.option].name_in(client)}`" for client in clients), str(retry.level), "yes" * bool(retry.update))
+        for retry in RETRY_OPTIONS
+    ]
     lines = [
         "# Job options", "", f"<!-- {NOTICE} -->", "",
         "A scatter job has the same options, defaults and rules in every client, except where this page says otherwise.",
@@ -42,7 +45,7 @@ def page() -> str:
         "A stream leaf gets one line in each shard instead, except in a manifest and in Swift.", "",
         "## In a retry", "",
         "Every client's [retry](scatter-jobs.md#retrying-and-cancelling) can replace the leaf, the merge and the files, and change these options.", "",
-        row(*(TITLES[client] for client in clients), "feature level"), "|---" * 5 + "|", *retries,
+        row(*(TITLES[client] for client in clients), "feature level", "also in an [update](scatter-jobs.md#updating-a-running-job)"), "|---" * 6 + "|", *retries,
     ]
     return "\n".join(lines) + "\n"
 

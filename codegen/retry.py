@@ -1,9 +1,9 @@
-"""Generates what `gather retry` can change: the stored record, and its form in the command line, HTTP and Swift."""
+"""Generates what `gather retry` and `gather update` can change: the stored record, and its form in the command line, HTTP and Swift."""
 
 from dataclasses import replace
 
 from . import kinds
-from .job_options import BY_NAME, RETRY_OPTIONS
+from .job_options import BY_NAME, RETRY_OPTIONS, UPDATE_OPTIONS
 from .schema import Client, Option, Retry
 from .swift import bounds, comment, field_of, flag, flag_property, source
 from .text import applied, form, indented, quoted, retry_help
@@ -94,6 +94,13 @@ public struct RetryChanges: TaggedRecord, Sendable {{
     func apply(to spec: inout ScatterGatherSpec) {{
 {indented(map(assignment, RETRY_OPTIONS), 2)}
     }}
+
+    /// The changes that a running job can take.
+    var ofUpdate: RetryChanges {{
+        var changes = RetryChanges()
+{indented((f"changes.{member(retry)} = {member(retry)}" for retry in UPDATE_OPTIONS), 2)}
+        return changes
+    }}
 }}
 """)
 
@@ -120,18 +127,23 @@ def flag_copy(retry: Retry) -> str:
     return f"if {is_given} {{ changes.{member(retry)} = {converted} }}"
 
 
-def flags() -> str:
-    return source("What a retry changes, as flags.", ["ArgumentParser", "CommandKit", "Model", "ScatterJobs"], f"""
-struct RetryFlags: ParsableArguments {{
-{indented(map(retry_flag, RETRY_OPTIONS), 1)}
+def flag_group(name: str, options: list[Retry]) -> str:
+    return f"""
+struct {name}: ParsableArguments {{
+{indented(map(retry_flag, options), 1)}
 
     func changes() throws(CoterieError) -> RetryChanges {{
         var changes = RetryChanges()
-{indented(map(flag_copy, RETRY_OPTIONS), 2)}
+{indented(map(flag_copy, options), 2)}
         return changes
     }}
 }}
-""")
+"""
+
+
+def flags() -> str:
+    groups = flag_group("RetryFlags", RETRY_OPTIONS) + flag_group("UpdateFlags", UPDATE_OPTIONS)
+    return source("What a retry or an update changes, as flags.", ["ArgumentParser", "CommandKit", "Model", "ScatterJobs"], groups)
 
 
 def http() -> str:
@@ -148,13 +160,17 @@ def http() -> str:
         zero = f" ?? {value_type(retry)}.absent" * retry.is_limit(option)
         return f"if {given} != nil {{ {member(retry)} = {stored(retry, applied(form(option, HTTP).conversion, given))}{zero} }}"
 
-    return source("What a retry changes, as fields of a request.", ["Model", "ScatterJobs", "Wire"], f"""
+    return source("What a retry or an update changes, as fields of a request.", ["Model", "ScatterJobs", "Wire"], f"""
 extension RetryChanges {{
     static let fields: [Field] = [
 {indented(map(schema, RETRY_OPTIONS), 2)}
     ]
 
-    /// - Parameter body: checked against ``fields``.
+    static let updateFields: [Field] = [
+{indented(map(schema, UPDATE_OPTIONS), 2)}
+    ]
+
+    /// - Parameter body: checked against ``fields`` or ``updateFields``.
     init(body: JSONValue) {{
         self.init()
 {indented(map(copy, RETRY_OPTIONS), 2)}
@@ -180,6 +196,8 @@ def library() -> str:
 /// What a retry changes. Nil leaves a setting as it is, and zero removes a limit.
 public struct RetryOptions: Hashable, Sendable {{
 {indented(properties, 1)}
+    /// Whether shards continue from their checkpoints. If nil they do, unless the retry changes what they run, which is then refused.
+    public var keepsCheckpoints: Bool?
 
     public init() {{}}
 

@@ -150,6 +150,8 @@ class Retry:
     range: Range | None = None
     refusal: str = ""
     http_range: Range | None = None
+    #: The help for `gather update`, if that can change the option in a running job too.
+    update: str = ""
 
     def is_limit(self, option: Option) -> bool:
         """Whether the value is a number, for which zero means none."""

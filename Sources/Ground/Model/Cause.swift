@@ -31,6 +31,8 @@ public struct Cause: Hashable, Sendable {
     public static let sourceRunning = Cause(name: "sourceRunning")
     /// A job from which this one takes data has failed, or cannot provide its results.
     public static let sourceUnusable = Cause(name: "sourceUnusable")
+    /// A user has capped the job's running shards at zero.
+    public static let held: Cause = Cause(name: "held")
 
     // MARK: - Storage space
 

@@ -143,4 +143,8 @@ public enum FeatureLevel {
     public static let resultDetails: Int = 7
     /// The jobs of a cluster's owner can run as plain processes of the ssh account.
     public static let plainJobs: Int = 7
+    /// A job's record keeps a checkpoint of each unfinished shard.
+    public static let checkpoints: Int = 7
+    /// A running job can be updated, and a retry can settle for the results that it has.
+    public static let jobUpdates: Int = 7
 }

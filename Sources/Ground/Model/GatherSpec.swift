@@ -7,6 +7,20 @@ extension ScatterGatherSpec {
     /// The memory that Coterie's own process in a leaf needs, including the results that it buffers. This is added to
     /// the job's memory limit.
     public static let leafOverheadBytes: UInt64 = 48 << 20
+    /// How long a shard with a checkpoint has to stop, unless its pod template says otherwise.
+    public static let checkpointStopWait: TimeSpan = .seconds(60)
+    /// The leaf pod of such a shard has this much longer, to store the last version.
+    public static let checkpointStoreTime: TimeSpan = .seconds(30)
+
+    public static func isCheckpointPath(_ path: String) -> Bool {
+        path.utf8.count <= 1_024 && !path.utf8.contains(0) && path.isPlainRelativePath
+            && path.pathComponents().allSatisfy { $0.utf8.count <= 255 }
+    }
+
+    /// How many of `total` shards must succeed for the share `minSuccess`.
+    public static func required(_ minSuccess: Double, of total: Int) -> Int {
+        min(total, max(0, Int((minSuccess * Double(total) - 1e-9).rounded(.up))))
+    }
 
     /// How the input is split into shards.
     public enum Sharder: Hashable, Sendable {

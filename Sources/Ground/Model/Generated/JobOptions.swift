@@ -15,6 +15,7 @@ public enum JobOption: Sendable {
     case shardTimeout
     case deadline
     case retries
+    case checkpoint
     case failFast
     case hedge
     case okExit
@@ -82,6 +83,7 @@ public enum JobOption: Sendable {
         case .shardTimeout: ["--shard-timeout", "shardTimeout", "shardTimeout", "shardTimeout"]
         case .deadline: ["--deadline", "deadline", "deadline", "deadline"]
         case .retries: ["--retries", "retries", "retries", "retries"]
+        case .checkpoint: ["--checkpoint", "checkpoint", "checkpoint", "checkpoint"]
         case .failFast: ["--fail-fast", "failFast", "failFast", "failFast"]
         case .hedge: ["--hedge", "hedge", "hedge", "hedge"]
         case .okExit: ["--ok-exit", "okExit", "okExit", "okExit"]
@@ -152,6 +154,7 @@ public struct JobOptions: Sendable {
     public var shardTimeout: TimeSpan? = nil
     public var deadline: TimeSpan? = nil
     public var retries: Int? = nil
+    public var checkpoint: String? = nil
     public var failFast: Bool = false
     public var hedge: ScatterGatherSpec.Hedge? = nil
     public var okExit: [Int32] = []
@@ -223,6 +226,7 @@ public struct JobOptions: Sendable {
         if let shardTimeout { spec.shardTimeout = shardTimeout }
         if let deadline { spec.deadline = deadline }
         if let retries { spec.retries = retries }
+        if let checkpoint { spec.checkpoint = checkpoint }
         spec.failFast = failFast
         if let hedge { spec.hedge = hedge }
         spec.okExit = Set(okExit).sorted()
@@ -390,6 +394,18 @@ public struct JobOptions: Sendable {
         }
         if here != nil && !(fromFiles + fileFrom + each).isEmpty {
             report(.here, "ships nothing, so it cannot take the files of another job", nil, isWarning: false)
+        }
+        if checkpoint.map(ScatterGatherSpec.isCheckpointPath) == false {
+            report(.checkpoint, "needs a relative path inside the shard's directory, without . or ..", nil, isWarning: false)
+        }
+        if checkpoint != nil && hedge ?? .off != .off {
+            report(.checkpoint, "does not go with \(names([.hedge])), because two attempts would replace each other's file", nil, isWarning: false)
+        }
+        if checkpoint != nil && here != nil {
+            report(.checkpoint, "does not go with \(names([.here])), where all shards have one directory", "let each shard keep a file of its own there, which every node sees", isWarning: false)
+        }
+        if checkpoint != nil && streamLeaf {
+            report(.checkpoint, "does not go with \(names([.streamLeaf])), whose one program answers many shards", nil, isWarning: false)
         }
         if frames && !streamLeaf {
             report(.frames, "needs \(names([.streamLeaf]))", nil, isWarning: false)

@@ -93,6 +93,9 @@ public struct ScatterGatherSpec: Hashable, Sendable {
     public var afterJobs: [String]
     /// Let the results go when room is needed, once all their consumers and a final stage have succeeded.
     public var intermediate: Bool
+    /// A file in the shard's directory. Its newest version that was renamed into place is put back for the next
+    /// attempt.
+    public var checkpoint: String?
     /// Records are rows of CSV or TSV, and every shard gets the header.
     public var csv: Bool
     /// Number of header lines, which every shard gets.
@@ -157,6 +160,7 @@ public struct ScatterGatherSpec: Hashable, Sendable {
         eachJobs: [String] = [],
         afterJobs: [String] = [],
         intermediate: Bool = false,
+        checkpoint: String? = nil,
         csv: Bool = false,
         header: Int? = nil,
         recordStart: String? = nil,
@@ -210,6 +214,7 @@ public struct ScatterGatherSpec: Hashable, Sendable {
         self.eachJobs = eachJobs
         self.afterJobs = afterJobs
         self.intermediate = intermediate
+        self.checkpoint = checkpoint
         self.csv = csv
         self.header = header
         self.recordStart = recordStart
@@ -224,6 +229,7 @@ public struct ScatterGatherSpec: Hashable, Sendable {
 
     /// The lowest feature level that has all options of this job.
     public var neededLevel: Int {
+        if checkpoint != nil { return 7 }
         if intermediate != false { return 6 }
         if eachJobs != [] { return 5 }
         if afterJobs != [] { return 5 }

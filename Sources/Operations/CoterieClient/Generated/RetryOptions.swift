@@ -28,6 +28,10 @@ public struct RetryOptions: Hashable, Sendable {
     public var nodeSelector: [String: String]?
     /// Whether each leaf gets a plain copy of the shipped files, however large.
     public var copyFiles: Bool?
+    /// The share of shards that must succeed, 0 to 1. If enough have, no shard runs.
+    public var minSuccess: Double?
+    /// Whether shards continue from their checkpoints. If nil they do, unless the retry changes what they run, which is then refused.
+    public var keepsCheckpoints: Bool?
 
     public init() {}
 
@@ -44,6 +48,7 @@ public struct RetryOptions: Hashable, Sendable {
         changes.failFast = failFast
         changes.nodeSelector = nodeSelector
         changes.copyFiles = copyFiles
+        changes.minSuccess = minSuccess
         return changes
     }
 }

@@ -18,6 +18,9 @@ public struct ScatterOptions: Hashable, Sendable {
     public var deadline: Duration? = nil
     /// Attempts after the first (default 3).
     public var retries: Int = 3
+    /// A file in the shard's directory. Its newest version that was renamed into place is put back for the next
+    /// attempt.
+    public var checkpoint: String? = nil
     /// Stop the job when a shard has failed for good; finished shards are kept.
     public var failFast: Bool = false
     /// When a slow shard is started a second time: auto, off or a duration (default off).
@@ -126,6 +129,7 @@ public struct ScatterOptions: Hashable, Sendable {
         options.shardTimeout = shardTimeout.map { TimeSpan($0) }
         options.deadline = deadline.map { TimeSpan($0) }
         options.retries = retries
+        options.checkpoint = checkpoint
         options.failFast = failFast
         options.hedge = hedge?.stored
         options.okExit = okExit.map { Int32($0) }

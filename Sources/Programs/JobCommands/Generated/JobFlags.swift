@@ -38,6 +38,8 @@ struct GatherFlags: JobFlags {
     var deadline: TimeSpan?
     @Option(help: ArgumentHelp("Attempts after the first (default 3).", valueName: "number"), transform: parseNumber(in: 0...100))
     var retries: Int?
+    @Option(help: ArgumentHelp("A file in the shard's directory. Its newest version that was renamed into place is put back for the next attempt.", valueName: "file"))
+    var checkpoint: String?
     @Flag(help: "Stop the job when a shard has failed for good; finished shards are kept.")
     var failFast: Bool = false
     @Option(help: ArgumentHelp("When a slow shard is started a second time: auto, off or a duration (default off).", valueName: "when"), transform: parseHedge)
@@ -87,6 +89,7 @@ struct GatherFlags: JobFlags {
         options.shardTimeout = shardTimeout
         options.deadline = deadline
         options.retries = retries
+        options.checkpoint = checkpoint
         options.failFast = failFast
         options.hedge = hedge
         options.okExit = okExit?.codes ?? []
@@ -237,7 +240,7 @@ extension ScatterCommand {
         HelpSection(title: "Sharders", introduction: "A sharder says how the work is divided into shards. Without one, the input is cut between records, into at least 64 shards if it has enough. Give at most one, except that --grid can be added to --files or --rows: each file or row then runs once for each combination.", flags: ["--lines", "--bytes", "--shards", "--args", "--files", "--rows", "--file-column", "--each", "--index", "--grid"]),
         HelpSection(title: "Program", introduction: "", flags: ["--leaf", "--to", "--strict", "--workdir", "--file", "--file-from", "--copy-files", "--here", "--setup", "--cache-setup", "--env", "--shell", "--image", "--template", "--stream-leaf", "--tagged", "--frames"]),
         HelpSection(title: "Results", introduction: "", flags: ["--merge", "--merge-files", "--output-header", "--unordered", "--out", "--summary", "--cache", "--refresh", "--keep", "--intermediate", "--copies"]),
-        HelpSection(title: "Failures", introduction: "", flags: ["--retries", "--ok-exit", "--fail-fast", "--min-success", "--shard-timeout", "--deadline", "--hedge", "--propagate"]),
+        HelpSection(title: "Failures", introduction: "", flags: ["--retries", "--checkpoint", "--ok-exit", "--fail-fast", "--min-success", "--shard-timeout", "--deadline", "--hedge", "--propagate"]),
         HelpSection(title: "Resources", introduction: "", flags: ["--parallel", "--cpus", "--memory", "--gpus", "--on"]),
         HelpSection(title: "Job", introduction: "", flags: ["--name", "--detach", "--after"]),
     ]

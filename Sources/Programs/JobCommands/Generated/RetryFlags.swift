@@ -1,5 +1,5 @@
 // Generated from codegen/job_options.py by `python3 -m codegen`. Do not edit.
-// What a retry changes, as flags.
+// What a retry or an update changes, as flags.
 // swift-format-ignore-file
 import ArgumentParser
 import CommandKit
@@ -29,6 +29,8 @@ struct RetryFlags: ParsableArguments {
     var on: [String] = []
     @Flag(inversion: .prefixedNo, help: "Whether each leaf gets a plain copy of the shipped files, however large.")
     var copyFiles: Bool?
+    @Option(help: ArgumentHelp("The share of shards that must succeed, 0 to 1. If enough have, no shard runs.", valueName: "share"), transform: parseShare)
+    var minSuccess: Double?
 
     func changes() throws(CoterieError) -> RetryChanges {
         var changes = RetryChanges()
@@ -43,6 +45,27 @@ struct RetryFlags: ParsableArguments {
         if failFast != nil { changes.failFast = failFast }
         if !on.isEmpty { changes.nodeSelector = try parsePairs(on.filter { !$0.isEmpty }, for: "--on") }
         if copyFiles != nil { changes.copyFiles = copyFiles }
+        if minSuccess != nil { changes.minSuccess = minSuccess }
+        return changes
+    }
+}
+
+struct UpdateFlags: ParsableArguments {
+    @Option(help: ArgumentHelp("Memory that the leaves of later attempts reserve, and may use; 0 for no limit.", valueName: "size"), transform: parseBytes(in: 0 ... .max))
+    var memory: UInt64?
+    @Option(help: ArgumentHelp("Attempts after the first.", valueName: "number"), transform: parseNumber(in: 0...100))
+    var retries: Int?
+    @Option(help: ArgumentHelp("Longest time of one attempt, which for running ones can only rise; 0 for no limit.", valueName: "duration"), transform: parseTimeLimit)
+    var shardTimeout: TimeSpan?
+    @Option(help: ArgumentHelp("The share of shards that must succeed, 0 to 1.", valueName: "share"), transform: parseShare)
+    var minSuccess: Double?
+
+    func changes() throws(CoterieError) -> RetryChanges {
+        var changes = RetryChanges()
+        if memory != nil { changes.memoryBytes = memory }
+        if retries != nil { changes.retries = retries }
+        if shardTimeout != nil { changes.shardTimeout = shardTimeout }
+        if minSuccess != nil { changes.minSuccess = minSuccess }
         return changes
     }
 }

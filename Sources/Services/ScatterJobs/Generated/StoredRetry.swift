@@ -17,6 +17,7 @@ public struct RetryChanges: TaggedRecord, Sendable {
     public var failFast: Bool?
     public var nodeSelector: [String: String]?
     public var copyFiles: Bool?
+    public var minSuccess: Double?
 
     public init() {}
     public static var absent: RetryChanges { RetryChanges() }
@@ -33,10 +34,12 @@ public struct RetryChanges: TaggedRecord, Sendable {
         field(9, &gpus)
         field(10, &nodeSelector)
         field(11, &copyFiles)
+        field(12, &minSuccess)
     }
 
     /// The lowest feature level at which a retry can make these changes.
     public var neededLevel: Int {
+        if minSuccess != nil { return 7 }
         if nodeSelector != nil { return 4 }
         if copyFiles != nil { return 4 }
         if memoryBytes != nil { return 3 }
@@ -58,6 +61,7 @@ public struct RetryChanges: TaggedRecord, Sendable {
         if let value = retries, !(0...100).contains(value) { return "a shard has 0 to 100 retries" }
         if let value = shardTimeout, value != TimeSpan.absent, !(TimeSpan.milliseconds(0) ... TimeSpan.milliseconds(3_153_600_000_000)).contains(value) { return "a time limit is out of range" }
         if let value = deadline, value != TimeSpan.absent, !(TimeSpan.milliseconds(0) ... TimeSpan.milliseconds(3_153_600_000_000)).contains(value) { return "a time limit is out of range" }
+        if let value = minSuccess, !(0...1).contains(value) { return "the share of shards that must succeed is 0 to 1" }
         return nil
     }
 
@@ -73,5 +77,16 @@ public struct RetryChanges: TaggedRecord, Sendable {
         if let value = failFast { spec.failFast = value }
         if let value = nodeSelector { spec.nodeSelector = value }
         if let value = copyFiles { spec.copyFiles = value }
+        if let value = minSuccess { spec.minSuccess = value }
+    }
+
+    /// The changes that a running job can take.
+    var ofUpdate: RetryChanges {
+        var changes = RetryChanges()
+        changes.memoryBytes = memoryBytes
+        changes.retries = retries
+        changes.shardTimeout = shardTimeout
+        changes.minSuccess = minSuccess
+        return changes
     }
 }

@@ -50,6 +50,7 @@ extension ScatterGatherSpec {
         field(134, &eachJobs)
         field(135, &afterJobs)
         field(136, &intermediate)
+        field(137, &checkpoint)
     }
 
     /// The specification as the cluster keeps it.

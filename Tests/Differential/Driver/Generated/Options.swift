@@ -12,6 +12,7 @@ extension ScatterOptions {
         try arguments.read("shardTimeout", into: &self.shardTimeout)
         try arguments.read("deadline", into: &self.deadline)
         try arguments.read("retries", into: &self.retries)
+        try arguments.read("checkpoint", into: &self.checkpoint)
         try arguments.read("failFast", into: &self.failFast)
         try arguments.read("hedge", into: &self.hedge)
         try arguments.read("okExit", into: &self.okExit)

@@ -18,6 +18,7 @@ extension JobOptions {
         Field(name: "shardTimeout", schema: .duration, isRequired: false, text: "Longest time of one attempt."),
         Field(name: "deadline", schema: .duration, isRequired: false, text: "Longest time of the whole; the result is partial then."),
         Field(name: "retries", schema: .integer(0...100), isRequired: false, text: "Attempts after the first (default 3)."),
+        Field(name: "checkpoint", schema: .string, isRequired: false, text: "A file in the shard's directory. Its newest version that was renamed into place is put back for the next attempt."),
         Field(name: "failFast", schema: .boolean, isRequired: false, text: "Stop the job when a shard has failed for good; finished shards are kept."),
         Field(name: "hedge", schema: .hedge, isRequired: false, text: "When a slow shard is started a second time: auto, off or a duration (default off)."),
         Field(name: "okExit", schema: .list(.integer(0...255), limit: 256), isRequired: false, text: "Exit codes of the leaf that count as success besides 0."),
@@ -79,6 +80,7 @@ extension JobOptions {
         self.shardTimeout = body["shardTimeout"]?.stringValue.flatMap { TimeSpan(text: $0) }
         self.deadline = body["deadline"]?.stringValue.flatMap { TimeSpan(text: $0) }
         self.retries = body["retries"]?.intValue.map { Int($0) }
+        self.checkpoint = body["checkpoint"]?.stringValue
         self.failFast = body["failFast"] == true
         self.hedge = body["hedge"]?.stringValue.flatMap { ScatterGatherSpec.Hedge(text: $0) }
         self.okExit = body["okExit"]?.arrayValue?.compactMap(\.intValue).map { Int32(clamping: $0) } ?? []

@@ -1,5 +1,5 @@
 // Generated from codegen/job_options.py by `python3 -m codegen`. Do not edit.
-// What a retry changes, as fields of a request.
+// What a retry or an update changes, as fields of a request.
 // swift-format-ignore-file
 import Model
 import ScatterJobs
@@ -18,9 +18,17 @@ extension RetryChanges {
         Field(name: "failFast", schema: .boolean, isRequired: false, text: "Whether to stop at the first shard that fails for good."),
         Field(name: "nodeSelector", schema: .strings, isRequired: false, text: "Tags that the leaves' nodes must have, instead of those of the job."),
         Field(name: "copyFiles", schema: .boolean, isRequired: false, text: "Whether each leaf gets a plain copy of the shipped files, however large."),
+        Field(name: "minSuccess", schema: .number(0...1), isRequired: false, text: "The share of shards that must succeed, 0 to 1. If enough have, no shard runs."),
     ]
 
-    /// - Parameter body: checked against ``fields``.
+    static let updateFields: [Field] = [
+        Field(name: "memoryBytes", schema: .nullable(.integer(1...1_125_899_906_842_624)), isRequired: false, text: "Memory that the leaves of later attempts reserve, and may use; null for no limit."),
+        Field(name: "retries", schema: .integer(0...100), isRequired: false, text: "Attempts after the first."),
+        Field(name: "shardTimeout", schema: .nullable(.duration), isRequired: false, text: "Longest time of one attempt, which for running ones can only rise; null for no limit."),
+        Field(name: "minSuccess", schema: .number(0...1), isRequired: false, text: "The share of shards that must succeed, 0 to 1."),
+    ]
+
+    /// - Parameter body: checked against ``fields`` or ``updateFields``.
     init(body: JSONValue) {
         self.init()
         if body["memoryBytes"] != nil { memoryBytes = body["memoryBytes"]?.intValue.map { UInt64(clamping: $0) } ?? UInt64.absent }
@@ -34,5 +42,6 @@ extension RetryChanges {
         if body["failFast"] != nil { failFast = body["failFast"] == true }
         if body["nodeSelector"] != nil { nodeSelector = body["nodeSelector"]?.stringMap ?? [:] }
         if body["copyFiles"] != nil { copyFiles = body["copyFiles"] == true }
+        if body["minSuccess"] != nil { minSuccess = body["minSuccess"]?.doubleValue }
     }
 }
