@@ -98,6 +98,8 @@ extension NodeCore {
         case .gather(let id): return found(gatherDocument(id), "gather \(id)")
         case .attemptHistory(let id, let withLogs):
             return found(historyDocument(id, withLogs: withLogs), "gather \(id)")
+        case .checkpoints(let id, let first, let isSingle):
+            return found(checkpointDocument(id, from: first, isSingle: isSingle), "gather \(id)")
         case .scatterRevision(let id):
             return .success(["revision": state.scatter[id].map { JSONValue($0.revision) } ?? .null])
         case .scatterRecord(let id, let segments, let batches):

@@ -57,7 +57,8 @@ extension NodeCore {
             "soleJobs": .strings(data.soleJobs), "pods": names { _ in true }, "working": names(where: isWorking),
             "tied": names(where: isTied), "runningShards": JSONValue(shards),
             "neededRoots": JSONValue(roots.count), "tiedRoots": JSONValue(roots.count { !fitsElsewhere($0) }),
-            "stopWaitMilliseconds": .int(jobs.map(\.stopWait.milliseconds).max() ?? 0),
+            "stopWaitMilliseconds": .int(jobs.map(\.leafStopWait.milliseconds).max() ?? 0),
+            "hasCheckpoints": .bool(jobs.contains { $0.spec.checkpoint != nil }),
         ])
     }
 }

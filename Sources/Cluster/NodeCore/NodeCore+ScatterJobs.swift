@@ -130,6 +130,15 @@ extension NodeCore {
         return censuses.allotment(state.scatter, state.scheduling, nodes: scatterNodes).limits(on: options.id)
     }
 
+    /// The names of the leaves that take no further shard, because their job was updated.
+    public var retiredLeaves: Set<String> {
+        Set(
+            state.scatter.running.flatMap { id -> [String] in
+                guard let job = state.scatter[id], job.steering.updates > 0 else { return [] }
+                return job.retiredLeaves(among: state.scheduling.pods(ownedBy: .gather(id)))
+            })
+    }
+
     /// The scatter job to which a pod belongs.
     public func scatterJob(ofPod name: String) -> ScatterJob? {
         if case .gather(let id) = state.scheduling.pod(named: name)?.owner { state.scatter[id] } else { nil }
@@ -197,6 +206,15 @@ extension NodeCore {
     func historyDocument(_ id: String, withLogs: Bool) -> JSONValue? {
         guard let job = state.scatter[id], !job.isDeleted else { return nil }
         return ["history": .string(Base64.encode((withLogs ? job.history : job.history.withoutLogs).encoded))]
+    }
+
+    func checkpointDocument(_ id: String, from first: Int, isSingle: Bool) -> JSONValue? {
+        guard let job = state.scatter[id], !job.isDeleted else { return nil }
+        var list = CheckpointList(of: job, from: first, isSingle: isSingle, now: presentLogTime)
+        if isSingle, let pod = list.shards.first.flatMap({ state.scheduling.pod(named: $0.pod) }), let node = pod.node {
+            list.isWriterStopping = pod.shouldStop && !pod.status.phase.isTerminal && roster.isReachable(node)
+        }
+        return ["checkpoints": .string(Base64.encode(list.encoded))]
     }
 
     /// A ``ScatterJobUpdate``; nil for an unknown job.

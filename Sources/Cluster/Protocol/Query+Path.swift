@@ -60,6 +60,7 @@ extension Query {
         case .runningErrors(let id): join("running-errors", id)
         case .shardTimings(let id): join("shard-timings", id)
         case .attemptHistory(let id, let withLogs): join("attempt-history", id, withLogs ? "logs" : nil)
+        case .checkpoints(let id, let first, let isSingle): join("checkpoints", id, "\(first)", isSingle ? "only" : nil)
         case .scatterRevision(let id): join("scatter", id)
         case .scatterRecord(let id, let segments, let batches): join("scatter", id, "\(segments)", "\(batches)")
         case .ownArchive(let digest): join("own-archive", digest)
@@ -156,6 +157,8 @@ extension Query {
         case ("shard-timings", 1): .shardTimings(gather: name)
         case ("attempt-history", 1...2) where rest.count == 1 || rest[1] == "logs":
             .attemptHistory(name, withLogs: rest.count == 2)
+        case ("checkpoints", 2...3) where rest.count == 2 || rest[2] == "only":
+            natural(1).map { .checkpoints(name, from: $0, isSingle: rest.count == 3) }
         case ("scatter", 1): .scatterRevision(name)
         case ("scatter", 3):
             UInt32(rest[1]).flatMap { segments in

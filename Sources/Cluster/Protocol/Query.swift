@@ -83,6 +83,8 @@ public enum Query: Hashable, Sendable {
     case shardTimings(gather: String)
     /// The encoded ``AttemptHistory`` of a scatter job.
     case attemptHistory(String, withLogs: Bool)
+    /// The encoded ``CheckpointList`` of a scatter job.
+    case checkpoints(String, from: Int, isSingle: Bool)
     /// The revision of a scatter job, for watches: it changes whenever the job's record changes.
     case scatterRevision(String)
     /// A scatter job's record, without the parts that the client already has: the first `segments` parts of the input
@@ -168,6 +170,7 @@ extension Query {
         case .election(let name): .claim(.election(name, .observe))
         case .gather(let id), .attempts(let id, _, _), .runningErrors(let id): .claim(.gather(id, reports: false))
         case .attemptHistory(let id, let withLogs): .claim(.gather(id, reports: withLogs))
+        case .checkpoints(let id, _, _): .claim(.gather(id, reports: true))
         case .ownGathers: .claim(.jobs)
         case .shardTimings(let id), .leaf(_, let id): .claim(.gather(id, reports: false))
         // The whole record needs the stronger permission, because it contains the values of the job's environment.

@@ -40,6 +40,7 @@ final class ContentController {
     }
 
     private func turn() async {
+        await copies.disk.findMarks(in: copies.view.jobs)
         let (disk, jobs): (ContentDisk, ScatterJobMachine) = (copies.disk, copies.view.jobs)
         guard
             let plan = copies.machine.plan(

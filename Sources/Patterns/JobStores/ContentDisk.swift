@@ -26,6 +26,7 @@ final class ContentDisk {
         var blob: StoredBlob
         var oldAt: MonotonicTime
         var isLeaving: Bool = false
+        var mark: CheckpointMark?
 
         var size: Int { blob.size }
     }
@@ -46,6 +47,8 @@ final class ContentDisk {
     private var index = PieceIndex()
     /// The jobs whose directories are known to be durable.
     private var synced: Set<UInt64> = []
+    /// The jobs whose files from before the start have not been searched for the marks of checkpoints.
+    private var unsearched: Set<UInt64> = []
     /// The last read or write since memory was returned to the system.
     private var transferredAt: MonotonicTime?
 
@@ -59,6 +62,7 @@ final class ContentDisk {
         for name in directoryEntries(directory) {
             guard let key = UInt64(name, radix: 16) else { continue }
             files[key] = [:]
+            unsearched.insert(key)
             for entry in store(key).entries where !entry.name.hasPrefix(ContentDisk.listPrefix) {
                 let left = ContentDisk.timeout - .seconds(Int64(clamping: min(max(entry.ageSeconds, 0), 86_400)))
                 let same: StoredBlob? = blobs[entry.inode]?.name == entry.name ? blobs[entry.inode] : nil
@@ -83,7 +87,30 @@ final class ContentDisk {
         let wanted: [UInt64: [String: File]] =
             keys.map { keys in Dictionary(uniqueKeysWithValues: keys.compactMap { key in files[key].map { (key, $0) } })
             } ?? files
-        return wanted.mapValues { $0.mapValues { ContentPlan.Stored(size: $0.size, isOld: $0.oldAt <= now) } }
+        return wanted.mapValues {
+            $0.mapValues { ContentPlan.Stored(size: $0.size, isOld: $0.oldAt <= now, mark: $0.mark) }
+        }
+    }
+
+    /// Reads the marks of the files that were there at the start, for those of these jobs that have checkpoints.
+    func findMarks(in jobs: ScatterJobMachine) async {
+        for key in unsearched {
+            guard let job = jobs.job(withKey: key) else {
+                if files[key] == nil { unsearched.remove(key) }
+                continue
+            }
+            unsearched.remove(key)
+            guard job.spec.checkpoint != nil, let names = files[key].map({ Array($0.keys) }) else { continue }
+            let directory: String = store(key).directory
+            let marks: [CheckpointMark?] = await loop.blocking {
+                names.map { name in
+                    ContentDisk.read(0..<CheckpointMark.size, of: directory + "/" + name)
+                        .flatMap { CheckpointMark(beginning: $0[...], ofJob: key) }
+                }
+            }
+            for (name, mark) in zip(names, marks) { files[key]?[name]?.mark = mark }
+            touched.insert(key)
+        }
     }
 
     func note(owner: String, of key: UInt64) { if files[key] != nil { usage.note(owner: owner, of: key) } }
@@ -178,6 +205,7 @@ final class ContentDisk {
         let isNew: Bool = files[key]?[digest.digits] == nil
         let blob = StoredBlob(name: digest.digits, size: bytes.count, checksum: checksum)
         add(blob, to: key, oldAt: loop.now + ContentDisk.timeout)
+        files[key]?[blob.name]?.mark = CheckpointMark(beginning: bytes[...], ofJob: key)
         await record(pieces, of: blob, key: key)
         return isNew
     }

@@ -120,6 +120,10 @@ public struct AttemptHistory: TaggedRecord, Sendable {
         return positions.filter { !tells($0) } + positions.filter(tells)
     }
 
+    mutating func forgetLosses(of shard: Int) {
+        for at in attempts.indices where attempts[at].shard == shard { attempts[at].tally.losses = 0 }
+    }
+
     fileprivate mutating func forgetRunning(of shards: ShardSet) {
         attempts.removeAll { $0.state == .running && shards.contains($0.shard) }
     }
@@ -139,7 +143,12 @@ extension ScatterJob {
             notes.allSatisfy({ $0.run == run && $0.shard < shardCount && $0.number <= UInt32.max })
         else { return invalid("attempt") }
         var changed: AttemptHistory = history
-        changed.take(notes, now: now, done: done, isOver: state.isTerminal)
+        let marked: [SlowAttempt] = notes.map {
+            var note: SlowAttempt = $0
+            note.hasCheckpoint = checkpoints[note.shard]?.stored != nil
+            return note
+        }
+        changed.take(marked, now: now, done: done, isOver: state.isTerminal)
         changed.trim(run: run, isSettled: hasNoFurtherAttempt)
         guard changed != history else { return .unchanged }
         history = changed

@@ -94,6 +94,7 @@ extension ScatterJobUpdate {
         plain.job.cacheDifference = ""
         plain.job.provenance = nil
         plain.job.history = .absent
+        plain.job.steering = .absent
         plain.job.pipelineFields = .absent
         if let error = job.provenance?.labelledError, !error.isEmpty { plain.job.end.failure?.error = error }
         var members: JSONMembers = .pairs(["update": .string(Base64.encode(plain.encoded))])
@@ -104,6 +105,7 @@ extension ScatterJobUpdate {
         members.text("cacheDifference", unlessEmpty: job.cacheDifference)
         members.text("provenance", job.provenance.map { Base64.encode($0.encoded) })
         if job.history.restarts > 0 { members.value("restarts", JSONValue(job.history.restarts)) }
+        if job.steering != .absent { members.text("steering", Base64.encode(job.steering.encoded)) }
         if job.pipelineFields != .absent { members.text("pipeline", Base64.encode(job.pipelineFields.encoded)) }
         return .object(members)
     }
@@ -124,6 +126,8 @@ extension ScatterJobUpdate {
         job.cacheDifference = document["cacheDifference"]?.stringValue ?? ""
         let provenance: [UInt8]? = document["provenance"]?.stringValue.flatMap { Base64.decode($0) }
         job.provenance = provenance.flatMap { try? JobProvenance(encoded: $0) }
+        let steering: [UInt8]? = document["steering"]?.stringValue.flatMap { Base64.decode($0) }
+        job.steering = steering.flatMap { try? JobSteering(encoded: $0) } ?? .absent
         let pipeline: [UInt8]? = document["pipeline"]?.stringValue.flatMap { Base64.decode($0) }
         job.pipelineFields = pipeline.flatMap { try? PipelineFields(encoded: $0) } ?? .absent
     }

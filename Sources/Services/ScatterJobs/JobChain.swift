@@ -181,7 +181,7 @@ extension ScatterJob {
     public var neededSources: [JobSource] { unreadSources + (isAbandoned || chain.hasWaited ? [] : chain.after) }
 
     /// Warnings about the job's result, other than failures of shards.
-    public var warnings: [String] { sourceWarnings() + status.warnings }
+    public var warnings: [String] { sourceWarnings() + status.warnings + checkpointWarnings }
 
     /// Applies a client's feed (the command that adds input or files) to a job whose input comes from a source. Such a
     /// feed may carry only files.

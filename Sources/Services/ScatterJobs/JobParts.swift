@@ -119,6 +119,14 @@ public struct ResultBatch: TaggedRecord, Sendable {
     /// a node replaces with those results when the blob is read, and this is the blob's size after that replacement.
     /// The other blobs of such a batch are also listed in ``ScatterJob/referred``.
     public var resolvedBytes: Int = 0
+    /// The shards whose results have the ``shortenedWarning``.
+    public var shortened: ShardSet = ShardSet()
+
+    /// The warning in the head of a result whose attempt restored a checkpoint that ``StoredCheckpoint/followsOutput``. Stored
+    /// results contain this text, so it must never change.
+    public static let shortenedWarning: String =
+        "its result may be incomplete, because it continued from a checkpoint, and the output and files of earlier attempts are not kept; "
+        + "log to standard error, and write the whole result at the end"
 
     public init() {}
     public static var absent: ResultBatch { ResultBatch() }
@@ -132,6 +140,7 @@ public struct ResultBatch: TaggedRecord, Sendable {
         field(6, &hasNotes)
         field(110, &reused)
         field(111, &resolvedBytes)
+        field(150, &shortened)
     }
 
     /// The batch as a reader sees it, after the node has resolved its references to cached results.

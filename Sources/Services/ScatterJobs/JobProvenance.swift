@@ -153,14 +153,19 @@ extension ScatterJob {
             .replacing("failures", by: .array((document["failures"]?.arrayValue ?? []).map(labelled)))
     }
 
-    /// The warning if a retry has changed how the shards run, although some keep their results from before.
-    public func mixedResultsWarning(since earlier: ScatterJob) -> String? {
-        let changed: [String] = [
+    /// What a retry has changed about how the shards run.
+    func changedParts(since earlier: ScatterJob) -> [String] {
+        [
             files.map(\.digest) != earlier.files.map(\.digest) ? "files" : nil,
             spec.leaf != earlier.spec.leaf ? "leaf" : nil, spec.setup != earlier.spec.setup ? "setup" : nil,
             spec.environment != earlier.spec.environment ? "variables" : nil,
             leafPod?.loginMark != earlier.leafPod?.loginMark ? "login" : nil,
         ].compactMap { $0 }
+    }
+
+    /// The warning if a retry has changed how the shards run, although some keep their results from before.
+    public func mixedResultsWarning(since earlier: ScatterJob) -> String? {
+        let changed: [String] = changedParts(since: earlier)
         guard !changed.isEmpty, !earlier.done.isEmpty else { return nil }
         return "\(earlier.done.count) of \(shardCount) shards keep the results that they made with the earlier "
             + "\(changed.joined(separator: " and ")) (submit a new job to run all with these)"
@@ -178,7 +183,7 @@ extension ScatterJob {
         var notes = JobNotes()
         notes.warnings = mixedResultsWarning(since: earlier).map { [StageWarning($0)] } ?? []
         provenance?.notes.warnings.removeAll(where: \.isAboutMerge)
-        provenance?.notes.labels = []
+        if !steering.startsNoShards { provenance?.notes.labels = [] }
         provenance?.labelledError = ""
         provenance?.notes.add(notes)
     }

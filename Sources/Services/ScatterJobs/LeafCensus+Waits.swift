@@ -18,7 +18,7 @@ extension LeafCensus {
             guard count < job.demand else { return reasons }
             return reasons + podLimit(.furtherLeaf, on: job.selected, for: job, "more than \(count) leaves")
         }
-        guard job.record.backlog > 0 else { return reasons }
+        guard job.record.backlog > 0, job.demand > 0 else { return reasons }
         if job.working > 0 {
             reasons += busyCores(for: job, now: now)
         } else {

@@ -49,7 +49,7 @@ public struct LeafCensus: Sendable {
     }
 
     /// After a failed attempt, a job gets leaves on up to this many nodes, so that retries can run elsewhere.
-    private static let retryNodes = 4
+    static let retryNodes = 4
 
     let nodes: [ScatterNode]
     let usable: [Int]
@@ -97,7 +97,7 @@ public struct LeafCensus: Sendable {
             jobs.append(
                 Job(
                     record: record, leaf: leaf, requests: leaf.requests, selected: selected,
-                    demand: LeafCensus.demand(of: record, nodes: selected.count)))
+                    demand: min(LeafCensus.demand(of: record, nodes: selected.count), record.leafCap ?? .max)))
         }
         let byID = Dictionary(nodes.indices.map { (nodes[$0].view.id, $0) }) { first, _ in first }
         let byName = Dictionary(nodes.indices.filter { nodes[$0].isPresent }.map { (nodes[$0].view.name, $0) }) { $1 }
@@ -137,7 +137,7 @@ public struct LeafCensus: Sendable {
     public var wantedSlots: Int {
         jobs.map(\.record).reduce(0) { sum, job in
             let width: Int = job.spec.sharesSlots ? ScatterGatherSpec.parallelLimit : job.spec.parallel
-            return sum + max(1, min(job.backlog, width)) * job.spec.slotsPerShard
+            return sum + max(1, min(job.backlog, width, job.steering.cap ?? .max)) * job.spec.slotsPerShard
         }
     }
 

@@ -195,6 +195,7 @@ extension ScatterJob {
         if recipe != CacheRecipe(of: self) || shipped != files.map(\.digest) {
             cacheKeys = []
             superseded = ShardSet()
+            keepCheckpointsFromCache()
         }
         return result
     }

@@ -11,6 +11,7 @@ extension ScatterGatherSpec {
         options["deadline"] = deadline?.description
         options["shard-timeout"] = shardTimeout?.description
         options["here"] = here
+        options["checkpoint"] = checkpoint
         if resources.gpus > 0 { options["gpus"] = "\(resources.gpus)" }
         if strict { options["strict"] = "true" }
         if intermediate { options["intermediate"] = "true" }
@@ -72,11 +73,15 @@ extension ScatterJob {
         members.text("account", unlessEmpty: sharedDirectory?.account ?? "")
         members.text("templateChecksum", leafPod?.templateChecksum)
         members.value("restarts", history.summary)
+        members.value("cap", steering.cap.map { JSONValue($0) })
+        members.flag("held", isHeld)
+        members.texts("checkpointWarnings", checkpointWarnings)
+        members.texts("withoutCancelledShards", jobs.commandsWithoutCancelledShards(for: self))
         if history.attempts.contains(where: { $0.state != .running }) { members.value("hasHistory", true) }
         members += status.explanations + jobs.chainMembers(of: self)
         if reusedCount == 0 { members.text("cacheDifference", unlessEmpty: cacheDifference) }
         if state.isTerminal, hasReleasedResults { members.value("resultsRemoved", true) }
-        var waits: [WaitReason] = jobs.waitsForSources(of: self) + scheduling.waits(ofPods: pods) + status.waits
+        var waits: [WaitReason] = jobs.waitsForSources(of: self) + scheduling.waits(ofPods: pods) + self.waits
         let known: [String] = waits.map(\.text)
         waits += census?.waits(of: id, now: now).filter { !known.contains($0) }.map { WaitReason($0) } ?? []
         if !state.isTerminal { members += waits.gatherMembers }

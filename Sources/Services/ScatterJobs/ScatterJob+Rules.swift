@@ -31,6 +31,8 @@ extension ScatterJob {
         case .commit(let commit): return take(commit)
         case .noteAttempts(let epoch, let notes): return epoch == self.epoch ? take(notes, now: now) : isFenced
         case .resume: return resume(now: now)
+        case .checkpoint(let report): return take(report, now: now)
+        case .update(let update): return take(update)
         case .pin(let image): return pin(to: image, now: now)
         case .finish(let epoch, let end):
             guard epoch == self.epoch else { return isFenced }
@@ -46,7 +48,11 @@ extension ScatterJob {
                 if result == .done, let loginChecksum, job.leafPod?.isOfPlainJob == true {
                     job.useLoginEnvironment(loginChecksum)
                 }
-                return result
+                guard result == .done,
+                    let refusal = job.carryCheckpoints(over: earlier, keeping: retry.keepsCheckpoints)
+                else { return result }
+                job = earlier
+                return refusal
             }
             if result == .done { noteRetry(of: earlier) }
             return result
@@ -174,7 +180,10 @@ extension ScatterJob {
             }
         }
         for batch in commit.batches { append(batch) }
-        if !commit.batches.isEmpty { forgetFinishedAttempts() }
+        if !commit.batches.isEmpty {
+            forgetFinishedAttempts()
+            checkpoints.forget(done)
+        }
         refer(to: commit.referred)
         if !commit.batches.isEmpty { rootFailures = 0 }
         if !commit.failures.isEmpty { failures = ScatterJob.bounded(failures + commit.failures) }
@@ -222,9 +231,10 @@ extension ScatterJob {
         self.spec = spec
         (rootPod, leafPod) = pods
         if !retry.files.isEmpty { (files, filesDigest) = (retry.files, "") }
-        (run, firstBatchOfRun, startedAt) = (run + 1, results.count, now)
+        steerRetry(retry.changes)
+        (run, startedAt) = (run + 1, now)
+        if !steering.startsNoShards { (firstBatchOfRun, failures) = (results.count, []) }
         end = .absent
-        failures = []
         rootFailures = 0
         delivered = 0
         (isCollected, retention.isSkimmed) = (false, false)

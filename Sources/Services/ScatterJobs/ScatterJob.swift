@@ -87,6 +87,8 @@ public struct ScatterJob: TaggedRecord, Sendable {
     public var image: JobImage = .absent
     /// A follower's copy has only ``AttemptHistory/restarts``.
     public var history: AttemptHistory = .absent
+    public internal(set) var checkpoints: JobCheckpoints = .absent
+    public internal(set) var steering: JobSteering = .absent
 
     // The shard sets and the output size, which are derived from `results`.
     public private(set) var done = ShardSet()
@@ -142,6 +144,8 @@ public struct ScatterJob: TaggedRecord, Sendable {
         field(142, &retention)
         field(143, &image)
         field(150, &history)
+        field(151, &checkpoints)
+        field(152, &steering)
     }
 
     public var state: GatherState { end.state }
@@ -163,7 +167,7 @@ public struct ScatterJob: TaggedRecord, Sendable {
     /// Every blob that the record names, released ones included.
     public var blobs: [Blob] {
         files + baseFiles + header + input.map(\.blob) + results.flatMap(\.blobs) + (end.merged?.blobs ?? [])
-            + cacheKeys.map(\.blob) + referred + chain.archive + borrowed + rows + inheritedHeader
+            + cacheKeys.map(\.blob) + referred + chain.archive + borrowed + rows + inheritedHeader + checkpoints.blobs
     }
 
     mutating func changeBlobs(_ change: (inout Blob) -> Void) {
@@ -178,6 +182,7 @@ public struct ScatterJob: TaggedRecord, Sendable {
         for i in borrowed.indices { change(&borrowed[i]) }
         for i in rows.indices { change(&rows[i]) }
         for i in inheritedHeader.indices { change(&inheritedHeader[i]) }
+        checkpoints.changeBlobs(change)
         if var merged = end.merged {
             for j in merged.blobs.indices { change(&merged.blobs[j]) }
             end.merged = merged
@@ -256,6 +261,7 @@ public struct ScatterJobUpdate: TaggedRecord, Sendable {
         job.retention = .absent
         job.image = .absent
         if !withRows { job.rows = [] }
+        job.checkpoints = whole.checkpoints.forFollowers
         job.input = Array(whole.input.dropFirst(segments).prefix(ScatterJobUpdate.pageItems))
         var blobs = 0
         job.results = Array(

@@ -18,6 +18,10 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         case noteAttempts(epoch: Int, [SlowAttempt])
         /// Runs an ended job's missing shards, and its merge, again.
         case retry(Retry)
+        /// Changes a running job without ending a shard.
+        case update(JobUpdate)
+        /// From a leaf: announces or commits a version of its shard's checkpoint.
+        case checkpoint(CheckpointReport)
         /// From the client of a job that was cancelled because that client was gone: runs the job again.
         case resume
         /// A client acknowledges the result up to `position`: see ``ScatterJob/delivered``. `run` is the job's
@@ -148,6 +152,8 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         /// Replaces the shipped files.
         public var files: [Blob] = []
         public var changes: RetryChanges = RetryChanges()
+        /// Whether shards continue from their checkpoints. If nil they do, unless the retry changes what they run.
+        public var keepsCheckpoints: Bool?
 
         public init() {}
         public static var absent: Retry { Retry() }
@@ -158,7 +164,11 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
             field(3, &merge)
             field(4, &files)
             field(90, &changes)
+            field(150, &keepsCheckpoints)
         }
+
+        /// The lowest feature level at which the log may contain this retry.
+        public var neededLevel: Int { max(changes.neededLevel, keepsCheckpoints == nil ? 0 : FeatureLevel.checkpoints) }
     }
 
     public struct Reclaim: TaggedRecord, Sendable {
@@ -209,6 +219,11 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         case .noteAttempts: FeatureLevel.attemptHistory
         case .skim: FeatureLevel.skimmedResults
         case .pin: FeatureLevel.workerImages
+        case .update: FeatureLevel.jobUpdates
+        case .checkpoint: FeatureLevel.checkpoints
+        case .create(let job) where job.spec.checkpoint != nil || job.checkpoints != .absent || job.steering != .absent:
+            FeatureLevel.checkpoints
+        case .commit(let commit) where commit.batches.contains { !$0.shortened.isEmpty }: FeatureLevel.checkpoints
         case .create(let job) where job.image != .absent: FeatureLevel.workerImages
         case .create(let job) where job.retention != .absent: FeatureLevel.clusterRoom
         case .create(let job) where job.pipelineFields != .absent: FeatureLevel.wholePipelines
@@ -231,23 +246,28 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         case .reclaim(let request) where request.sparesCache: FeatureLevel.resultCache
         case .commit(let commit) where commit.cacheKeys != .absent || commit.batches.contains { $0.reused > 0 }:
             FeatureLevel.resultCache
-        case .retry(let retry): retry.changes.neededLevel
+        case .retry(let retry): retry.neededLevel
         default: FeatureLevel.replicatedJobs
         }
     }
 
-    /// Whether the command is a retry. A retry chooses the code that the job's pods run, so its sender also needs all
-    /// the permissions of those pods.
-    public var isRetry: Bool { if case .retry = action { true } else { false } }
+    /// Whether the command is a retry or an update. These choose what the job's pods run and may use, so their sender also
+    /// needs all the permissions of those pods.
+    public var changesPods: Bool {
+        switch action {
+        case .retry, .update: true
+        default: false
+        }
+    }
 
     /// The permissions that a client needs to send this command.
     public var neededClaims: [Claim] {
         switch action {
         case .create(let job) where job.rootPod != nil || job.leafPod != nil:
             [.pods] + [job.rootPod, job.leafPod].flatMap { $0?.claims ?? [] }
-        case .create, .feed, .claim, .commit, .finish, .resume, .deliver, .skim, .noteAttempts:
+        case .create, .feed, .claim, .commit, .finish, .resume, .deliver, .skim, .noteAttempts, .checkpoint:
             [.gather(id, reports: true)]
-        case .retry: [.pods]
+        case .retry, .update: [.pods]
         case .rootFailed, .nodeEnded, .reclaim, .relocate, .handOver, .release, .pin: [.admin]
         }
     }
@@ -279,6 +299,8 @@ extension ScatterJobCommand.Action: TaggedValue {
         case .pin(let image): put(24, image)
         case .skim(let position, let run): put(25, position, run)
         case .noteAttempts(let epoch, let notes): put(26, epoch, notes)
+        case .update(let update): put(27, update)
+        case .checkpoint(let report): put(28, report)
         }
     }
 
@@ -305,6 +327,8 @@ extension ScatterJobCommand.Action: TaggedValue {
         case 24: self = .pin(try .init(reading: &reader))
         case 25: self = .skim(position: try .init(reading: &reader), run: try .init(reading: &reader))
         case 26: self = .noteAttempts(epoch: try .init(reading: &reader), try .init(reading: &reader))
+        case 27: self = .update(try .init(reading: &reader))
+        case 28: self = .checkpoint(try .init(reading: &reader))
         default: throw .invalid(at: at, what: "command for a scatter job")
         }
     }

@@ -7,7 +7,7 @@ extension ScatterJob {
     /// The warnings that this job passes to a job that has it as a source.
     /// - Parameter id: the job's id when the other job was submitted.
     fileprivate func warningsForSuccessor(as id: String) -> [StageWarning] {
-        let plain: [String] = (provenance == nil ? chain.warnings : chain.notes) + status.warnings
+        let plain: [String] = (provenance == nil ? chain.warnings : chain.notes) + status.warnings + checkpointWarnings
         var own: [StageWarning] = plain.map { StageWarning($0) } + (provenance?.notes.warnings ?? [])
         if state == .partial {
             let partial: String = "only a partial result, from \(done.count) of \(shardCount) shards"

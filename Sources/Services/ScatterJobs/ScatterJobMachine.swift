@@ -101,7 +101,7 @@ public struct ScatterJobMachine: Sendable {
         // once.
         case .feed(let feed): reviewChain(from: command.id, now: now, awaitsSubmission: feed != .absent)
         case .resume: reviewChain(from: command.id, now: now)
-        case .pin where running.contains(command.id): changed[command.id] = true
+        case .pin where running.contains(command.id), .update: changed[command.id] = true
         case .retry:
             noteReplacedSources(of: command.id)
             reviewChain(from: command.id, now: now)
@@ -249,6 +249,7 @@ public struct ScatterJobMachine: Sendable {
         if job.hasOutput, isNeeded(job) {
             job.id = job.idAfterDeletion
             job.cacheKeys = []
+            if job.spec.checkpoint != nil { job.checkpoints.drop(before: job.run + 1) }
             table.insert(job)
         }
         for source in job.chain.sources { removeIfUnneeded(source.key) }

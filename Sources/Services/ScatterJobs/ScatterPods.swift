@@ -163,7 +163,7 @@ public struct ScatterPods: Sendable {
 
     /// Whether the job has got more work than its leaves were planned for, so that the next plan is due at once.
     public func isOutgrown(by job: ScatterJob) -> Bool {
-        (growth[job.key]?.limit ?? served[job.id]).map { job.backlog > $0 } ?? false
+        (growth[job.key]?.limit ?? served[job.id]).map { min(job.backlog, job.leafCap ?? .max) > $0 } ?? false
     }
 
     /// Keeps a new placeholder from being bound as it is created. The next plan decides whether it may be placed.
@@ -232,8 +232,7 @@ public struct ScatterPods: Sendable {
             job.image.isNeeded && $0.spec.workerImage != leaf.workerImage
                 || leaf.isOfPlainJob && $0.spec.loginMark != leaf.loginMark
                 || $0.name != root.name
-                    && ($0.spec.containers.first?.resources != leaf.containers.first?.resources
-                        || $0.spec.nodeSelector != leaf.nodeSelector)
+                    && (job.hasOutdatedResources($0) || $0.spec.nodeSelector != leaf.nodeSelector)
         }
         let better: [NodeID] = job.nodesNearLeaves(nodes).map(\.id)
         let misplaced: [PodRecord] = pods.filter {

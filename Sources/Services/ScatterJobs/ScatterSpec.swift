@@ -18,6 +18,10 @@ extension ScatterGatherSpec: TaggedRecord {
         }
         if let rangeViolation { return rangeViolation }
         if let cacheViolation { return cacheViolation }
+        if let checkpoint, !ScatterGatherSpec.isCheckpointPath(checkpoint) || hedge != .off || here != nil || streamLeaf
+        {
+            return "a checkpoint is a file inside the shard's directory, in a job without hedge, here and stream leaves"
+        }
         if unordered && merge != nil { return "unordered results cannot be merged" }
         if let count = sharder.fixedCount, !(1...ScatterGatherSpec.shardLimit).contains(count) {
             return "a job has 1 to \(ScatterGatherSpec.shardLimit) shards"

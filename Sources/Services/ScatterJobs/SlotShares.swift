@@ -26,6 +26,7 @@ public struct SlotShares: Sendable {
         var crowdLimit: Int?
         /// Whether the leaf runs shards without asking, and would take turns if it were told to.
         var isRecruitable: Bool = false
+        var pod: String = ""
     }
 
     /// Before a job loses its last leaves, they run for at least this long, and at least twice as long as their setup
@@ -37,6 +38,8 @@ public struct SlotShares: Sendable {
     public var limits: [UInt64: LeafLimit] = [:]
     /// Whether the node is about to stop, so that no job may keep a leaf, whatever ``limits`` says.
     public var isClosed: Bool = false
+    /// The pods that are dismissed as soon as they hold no slot: see ``ScatterJob/retiredLeaves(among:)``.
+    public var retired: Set<String> = []
     private var leaves: [UInt64: Leaf] = [:]
     private var waiting: [UInt64] = []
     private var holding: [UInt64] = []
@@ -50,8 +53,9 @@ public struct SlotShares: Sendable {
         leaves[leaf] = Leaf(owner: owner, job: job, slots: slots, joinedAt: now)
     }
 
-    public mutating func join(_ leaf: UInt64, of job: ScatterJob, now: MonotonicTime) {
+    public mutating func join(_ leaf: UInt64, pod: String = "", of job: ScatterJob, now: MonotonicTime) {
         join(leaf, owner: job.owner, job: job.key, slots: job.spec.sharesSlots ? job.spec.slotsPerShard : 0, now: now)
+        leaves[leaf]?.pod = pod
         leaves[leaf]?.isRecruitable = !job.spec.sharesSlots && job.createdAtLevel >= FeatureLevel.separation
     }
 
@@ -145,7 +149,10 @@ public struct SlotShares: Sendable {
     /// Removes and returns leaves of the jobs that have more than ``limits`` allows. Only leaves that hold no slot are
     /// chosen, and those that do not wait for one go first.
     public mutating func dismiss(now: MonotonicTime) -> [UInt64] {
-        var dismissed: [UInt64] = []
+        var dismissed: [UInt64] = (retired.isEmpty ? [] : leaves.keys.sorted()).filter { id in
+            leaves[id].map { retired.contains($0.pod) } == true && mayDismiss(id, endsTurn: false, now: now)
+        }
+        for leaf in dismissed { remove(leaf) }
         var limits: [UInt64: LeafLimit] = limits
         if isClosed { for leaf in leaves.values { limits[leaf.job] = LeafLimit(count: 0, endsTurn: false) } }
         for (job, limit) in limits.sorted(by: { $0.key < $1.key }) {

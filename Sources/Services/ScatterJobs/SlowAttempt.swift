@@ -51,6 +51,8 @@ public struct SlowAttempt: TaggedRecord, Sendable {
     /// Whether it counts for nothing if the next root does not find this attempt, because it has succeeded, or its root
     /// was told to stop.
     public var isExcused: Bool = false
+    /// Whether its shard had a checkpoint when this was noted.
+    var hasCheckpoint: Bool = false
 
     public init(_ id: ID, node: String, startedAt: UInt64) {
         (run, shard, number) = (id.run, id.shard, id.number)
@@ -77,6 +79,7 @@ public struct SlowAttempt: TaggedRecord, Sendable {
         field(14, &endsShard)
         field(15, &tally)
         field(16, &isExcused)
+        field(17, &hasCheckpoint)
     }
 
     public var id: ID { ID(run: run, shard: shard, number: number) }
@@ -108,7 +111,8 @@ public struct SlowAttempt: TaggedRecord, Sendable {
 
     /// Such as `shard 7 starts over: attempt 1 on node b ended after 12s: exit code 1`.
     public var restartText: String {
-        "shard \(shard) starts over: attempt \(number) on node \(node) ended after \(durationText): \(error)"
+        "shard \(shard) \(hasCheckpoint ? "continues from its checkpoint" : "starts over"): "
+            + "attempt \(number) on node \(node) ended after \(durationText): \(error)"
     }
 
     public var document: JSONValue {

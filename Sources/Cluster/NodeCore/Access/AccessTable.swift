@@ -297,7 +297,7 @@ public enum AccessTable {
         case .lease(let command): need(of: command)
         case .scheduling(let command): need(of: command)
         case .scatter(let command):
-            .claims(command.neededClaims + (command.isRetry ? facts.claims(ofJob: command.id) : []))
+            .claims(command.neededClaims + (command.changesPods ? facts.claims(ofJob: command.id) : []))
         case .credential: .claims([.admin])
         case .level: .claims([.nodes])
         case .endSession, .tick: .claims([])

@@ -105,9 +105,11 @@ public struct AuditFact: Hashable, Sendable {
         switch command.action {
         case .create: ("gather.create", command.id, true)
         case .retry: ("gather.retry", command.id, true)
+        case .update: ("gather.update", command.id, true)
         case .resume: ("gather.resume", command.id, true)
         case .finish: ("gather.finish", command.id, true)
-        case .feed, .claim, .commit, .noteAttempts, .deliver, .skim, .rootFailed, .nodeEnded, .reclaim, .relocate,
+        case .feed, .claim, .commit, .noteAttempts, .checkpoint, .deliver, .skim, .rootFailed, .nodeEnded, .reclaim,
+            .relocate,
             .handOver, .release,
             .pin:
             ("gather.report", command.id, false)

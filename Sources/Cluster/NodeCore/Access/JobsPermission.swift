@@ -83,7 +83,8 @@ enum JobsPermission {
         case .command(.scatter(let command)):
             switch command.action {
             case .create(let job): return verdict(onPods: [job.rootPod, job.leafPod].compactMap { $0 }, of: command.id)
-            case .feed, .claim, .commit, .finish, .retry, .resume, .deliver, .skim, .noteAttempts: id = command.id
+            case .feed, .claim, .commit, .finish, .retry, .resume, .deliver, .skim, .noteAttempts, .update, .checkpoint:
+                id = command.id
             case .rootFailed, .nodeEnded, .reclaim, .relocate, .handOver, .release, .pin: return nil
             }
         case .command(.scheduling(.cancelGather(let named))), .command(.scheduling(.forgetGather(let named))):

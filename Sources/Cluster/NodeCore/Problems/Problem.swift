@@ -14,13 +14,14 @@ struct Problem: Sendable {
         case tooManyJobs, scatterFailed, scatterWaiting, cannotWork, noWorkers, failingJobs, buriedJobs
         case smallPackets, lossyLink, slowDisk, catchingUp, nodeRecovering, mixedImages
         case throttled, partialAnswers, slowShard, slowJob, queueBehind, growingBacklog, skippedRuns, manyJobs
+        case scatterHeld
 
         /// Whether the kind is only a notice: the work is merely slow, which its owner may have intended.
         var isNotice: Bool {
             [
                 .smallPackets, .lossyLink, .slowDisk, .catchingUp, .nodeRecovering, .throttled, .partialAnswers,
                 .slowShard, .slowJob, .queueBehind,
-                .growingBacklog, .skippedRuns, .manyJobs, .mixedImages,
+                .growingBacklog, .skippedRuns, .manyJobs, .mixedImages, .scatterHeld,
             ].contains(self)
         }
     }

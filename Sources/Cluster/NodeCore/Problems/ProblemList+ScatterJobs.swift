@@ -11,8 +11,9 @@ extension ProblemList {
         // Find the jobs that may be waiting: those that run no shard, or whose root reports that it waits. A job with
         // running shards is not listed merely because some of its leaf pods cannot be placed.
         let stalled: [ScatterJob] = jobs.filter {
-            $0.state == .running && time.hasLasted(since: time.wall(ofLog: $0.startedAt))
-                && ($0.status.running == 0 || !$0.status.waiting.isEmpty)
+            $0.isHeld
+                || $0.state == .running && time.hasLasted(since: time.wall(ofLog: $0.startedAt))
+                    && ($0.status.running == 0 || !$0.status.waiting.isEmpty)
         }
         return jobs.filter { $0.state == .failed }.map(failure)
             + stalled.compactMap { wait(of: $0, pods: state.scheduling.pods(ownedBy: .gather($0.id))) }
@@ -72,6 +73,12 @@ extension ProblemList {
     }
 
     private func wait(of job: ScatterJob, pods: [PodRecord]) -> Problem? {
+        guard !job.isHeld else {
+            return Problem(
+                kind: .scatterHeld, object: ("Gather", job.id), source: .gather(job.id),
+                message: "scatter job \(job.id) is held", remedy: "release it",
+                command: ["gather", "update", job.id, "--parallel", "all"])
+        }
         // A running, ready leaf pod means that the job does not wait for pods, even if no shard runs: a job that is fed
         // from a stream has idle leaves.
         let hasLeaf: Bool = pods.contains {

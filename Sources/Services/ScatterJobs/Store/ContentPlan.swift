@@ -10,7 +10,12 @@ public struct ContentPlan: Sendable {
         /// Whether the file is so old that no command that adds it to a job's record can still be on its way.
         public var isOld: Bool
 
-        public init(size: Int, isOld: Bool) { (self.size, self.isOld) = (size, isOld) }
+        /// Set if the file is a part of a checkpoint.
+        public var mark: CheckpointMark?
+
+        public init(size: Int, isOld: Bool, mark: CheckpointMark? = nil) {
+            (self.size, self.isOld, self.mark) = (size, isOld, mark)
+        }
     }
 
     public struct Repair: Sendable {
@@ -90,9 +95,9 @@ public struct ContentPlan: Sendable {
             // Keep files that the record does not name yet, because a running job or a retry may still commit them.
             let mayResume: Bool = job.retention.awaitsClient && !hasWaitingWrite
             let useless = files.filter { name, file in
-                !needed.contains(name)
-                    && (released.contains(name)
-                        || !mayResume && (file.isOld && job.state.isTerminal || job.isAbandoned))
+                guard !needed.contains(name) else { return false }
+                if let mark = file.mark { return job.isObsolete(mark) }
+                return released.contains(name) || !mayResume && (file.isOld && job.state.isTerminal || job.isAbandoned)
             }
             if !useless.isEmpty { removals.append((job.key, useless.keys.sorted())) }
             if fetches.count + repairs.count > planned || files.keys.contains(where: { !needed.contains($0) }) {

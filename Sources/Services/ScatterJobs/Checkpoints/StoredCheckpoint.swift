@@ -1,0 +1,104 @@
+// One stored version of a shard's checkpoint file, and the mark with which each of its blobs begins.
+import Model
+import Wire
+
+/// Orders the versions of one shard's checkpoint. Each new root and each retry gives its attempts higher ids.
+public struct CheckpointVersion: TaggedRecord, Hashable, Comparable, Sendable {
+    public var run: Int
+    /// The id that the attempt had when it announced the version. An adopted attempt has a new, higher id.
+    public var attempt: UInt64
+    public var serial: Int
+
+    public init(run: Int, attempt: UInt64, serial: Int) {
+        self.run = run
+        self.attempt = attempt
+        self.serial = serial
+    }
+
+    public static var absent: CheckpointVersion { CheckpointVersion(run: 0, attempt: 0, serial: 0) }
+
+    public mutating func fields(_ field: inout FieldCoder) {
+        field(1, &run)
+        field(2, &attempt)
+        field(3, &serial)
+    }
+
+    public static func < (a: CheckpointVersion, b: CheckpointVersion) -> Bool {
+        (a.run, a.attempt, a.serial) < (b.run, b.attempt, b.serial)
+    }
+}
+
+public struct StoredCheckpoint: TaggedRecord, Sendable {
+    /// The list of blobs of a larger file would not fit into one log entry.
+    public static let byteLimit: Int = 32 << 30
+
+    public var blobs: [Blob] = []
+    /// The size of the file.
+    public var bytes: Int = 0
+    public var permissions: Int = 0
+    public internal(set) var version: CheckpointVersion = .absent
+    /// See ``CheckpointReport/origin``.
+    var origin: UInt64 = 0
+    /// Whether an attempt that led to this version has written output or returned files, which are lost with it.
+    public internal(set) var followsOutput: Bool = false
+    /// On the log's clock.
+    public internal(set) var storedAt: UInt64 = 0
+
+    public init() {}
+    public static var absent: StoredCheckpoint { StoredCheckpoint() }
+
+    public mutating func fields(_ field: inout FieldCoder) {
+        field(1, &blobs)
+        field(2, &bytes)
+        field(3, &permissions)
+        field(4, &version)
+        field(5, &origin)
+        field(6, &followsOutput)
+        field(7, &storedAt)
+    }
+
+    var isValid: Bool {
+        blobs.allSatisfy(\.isValid) && bytes <= StoredCheckpoint.byteLimit && permissions <= 0o777
+            && blobs.count <= StoredCheckpoint.byteLimit / Blob.usualBytes
+            && blobs.reduce(0) { $0 + $1.size - CheckpointMark.size } == bytes
+    }
+}
+
+/// Tells a node which version a file belongs to, so that it can remove those that no record names or ever will: replaced
+/// versions, and the remains of interrupted uploads. The mark also makes every blob unique.
+///
+///     blob:  "CKP1" | job's key u64 | shard u32 | run u32 | attempt u64 | serial u32 | position u32 | a part of the file
+public struct CheckpointMark: Hashable, Sendable {
+    public static let size: Int = 36
+    private static let magic: UInt32 = 0x434B_5031
+
+    public var shard: Int
+    public var version: CheckpointVersion
+
+    public init(shard: Int, version: CheckpointVersion) {
+        self.shard = shard
+        self.version = version
+    }
+
+    /// Nil for other data. No user's file is taken for a mark, because the job's key is random.
+    public init?(beginning bytes: ArraySlice<UInt8>, ofJob key: UInt64) {
+        var reader = ByteReader(bytes.prefix(CheckpointMark.size))
+        guard (try? reader.u32()) == CheckpointMark.magic, (try? reader.u64()) == key, let shard = try? reader.u32(),
+            let run = try? reader.u32(), let attempt = try? reader.u64(), let serial = try? reader.u32()
+        else { return nil }
+        self.init(shard: Int(shard), version: CheckpointVersion(run: Int(run), attempt: attempt, serial: Int(serial)))
+    }
+
+    /// - Parameter position: the blob's number within its version.
+    public func encoded(forJob key: UInt64, position: Int) -> [UInt8] {
+        var writer = ByteWriter()
+        writer.u32(CheckpointMark.magic)
+        writer.u64(key)
+        writer.u32(UInt32(clamping: shard))
+        writer.u32(UInt32(clamping: version.run))
+        writer.u64(version.attempt)
+        writer.u32(UInt32(clamping: version.serial))
+        writer.u32(UInt32(clamping: position))
+        return writer.bytes
+    }
+}

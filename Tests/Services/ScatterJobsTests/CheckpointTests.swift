@@ -1,0 +1,79 @@
+import Model
+import Scheduling
+import Testing
+import Wire
+
+@testable import ScatterJobs
+
+extension JobBench {
+    fileprivate var stored: StoredCheckpoint? { job.checkpoints[0]?.stored }
+
+    /// Sends a report about shard 0. With a basis, it commits a new file.
+    @discardableResult
+    fileprivate mutating func report(
+        attempt: UInt64, serial: Int, run: Int = 0, origin: UInt64? = nil, basis: CheckpointVersion? = nil
+    ) -> CheckpointReport.Answer {
+        var report = CheckpointReport()
+        report.version = CheckpointVersion(run: run, attempt: attempt, serial: serial)
+        (report.origin, report.basis) = (origin ?? attempt, basis)
+        if basis != nil {
+            var file = StoredCheckpoint()
+            (file.blobs, file.bytes) = ([blob()], 100 - CheckpointMark.size)
+            report.file = file
+        }
+        return CheckpointReport.Answer(send(.checkpoint(report)))
+    }
+}
+
+@Suite struct CheckpointTests {
+    private func jobWithCheckpoint() -> JobBench {
+        var bench = JobBench(level: FeatureLevel.checkpoints) { $0.spec.checkpoint = "state" }
+        bench.send(.claim)
+        #expect(bench.report(attempt: 1, serial: 2, basis: CheckpointVersion.absent) == .accepted)
+        return bench
+    }
+
+    @Test func aVersionStaysUntilTheNextIsCommittedOrItsShardSucceeds() throws {
+        var bench = jobWithCheckpoint()
+        let first = try #require(bench.stored)
+        bench.report(attempt: 1, serial: 3)
+        #expect(bench.stored == first && bench.job.blobs.contains(first.blobs[0]))
+        #expect(!bench.job.isObsolete(CheckpointMark(shard: 0, version: .init(run: 0, attempt: 1, serial: 3))))
+        bench.report(attempt: 1, serial: 3, basis: CheckpointVersion.absent)
+        #expect(bench.stored?.version.serial == 3 && !bench.job.blobs.contains(first.blobs[0]))
+        bench.settle(done: [0])
+        #expect(
+            bench.stored == nil && bench.report(attempt: 1, serial: 4, basis: CheckpointVersion.absent) == .outdated)
+    }
+
+    @Test func aReplacedAttemptStoresOnlyIfItIsAdoptedBeforeItsSuccessorStores() throws {
+        var bench = jobWithCheckpoint()
+        bench.report(attempt: 2, serial: 1)
+        #expect(bench.report(attempt: 1, serial: 3, basis: CheckpointVersion.absent) == .fenced)
+        #expect(bench.report(attempt: 3, serial: 4, origin: 1, basis: CheckpointVersion.absent) == .accepted)
+        let basis = try #require(bench.stored?.version)
+        #expect(bench.report(attempt: 4, serial: 2, basis: basis) == .accepted)
+        #expect(bench.report(attempt: 5, serial: 5, origin: 1, basis: CheckpointVersion.absent) == .outdated)
+        #expect(bench.stored?.version.attempt == 4)
+    }
+
+    @Test(arguments: [true, false]) func aRetryWithAnotherCommandMustChoose(keeps: Bool) {
+        var bench = jobWithCheckpoint()
+        bench.finish(.failed)
+        var retry = ScatterJobCommand.Retry()
+        retry.leaf = "other"
+        let before = bench.job
+        #expect(bench.send(.retry(retry)).error?.code == .conflict && bench.job == before)
+        retry.keepsCheckpoints = keeps
+        #expect(bench.send(.retry(retry)) == .done && (bench.stored != nil) == keeps)
+        // The attempt of the earlier run may still be stopping.
+        #expect(bench.report(attempt: 1, serial: 3, basis: CheckpointVersion.absent) == (keeps ? .accepted : .outdated))
+    }
+
+    @Test func aMarkBelongsToOneJob() {
+        let mark = CheckpointMark(shard: 3, version: .init(run: 1, attempt: 2, serial: 9))
+        let bytes = mark.encoded(forJob: 7, position: 0)[...]
+        #expect(bytes.count == CheckpointMark.size && CheckpointMark(beginning: bytes, ofJob: 7) == mark)
+        #expect(CheckpointMark(beginning: bytes, ofJob: 8) == nil)
+    }
+}
