@@ -70,22 +70,7 @@ final class WriterWatch {
     }
 
     private func readEvents() {
-        let headBytes: Int = MemoryLayout<inotify_event>.size
-        withUnsafeTemporaryAllocation(byteCount: 16 << 10, alignment: MemoryLayout<inotify_event>.alignment) { buffer in
-            var count: Int
-            repeat {
-                count = read(descriptor, buffer.baseAddress, buffer.count)
-                var offset: Int = 0
-                while offset + headBytes <= count {
-                    let event: inotify_event = buffer.loadUnaligned(fromByteOffset: offset, as: inotify_event.self)
-                    let start: Int = offset + headBytes
-                    offset = min(start + Int(event.len), count)
-                    take(event, name: String(decoding: buffer[start..<offset].prefix { $0 != 0 }, as: UTF8.self))
-                }
-                // Stop after a read that filled at most half the buffer: the event queue was then empty, and reading on
-                // would let a busy writer block the event loop.
-            } while count > buffer.count / 2
-        }
+        readInotifyEvents(descriptor) { take($0, name: String(decoding: $1, as: UTF8.self)) }
     }
 
     private func take(_ event: inotify_event, name: String) {
