@@ -69,7 +69,7 @@ struct DirectoryEntry {
 }
 
 /// Opens a directory below `top` without following a link. The caller closes it. -1, with `errno` set, on failure.
-func openDirectory(_ path: ArraySlice<String>, below top: Int32) -> Int32 {
+package func openDirectory(_ path: ArraySlice<String>, below top: Int32) -> Int32 {
     var directory: Int32 = openat(top, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC)
     for part in path where directory >= 0 {
         let next: Int32 = openat(directory, part, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC)

@@ -142,13 +142,21 @@ public final class JobHandle {
         job.key = key
     }
 
+    /// Lets a handle that never reads the record send commands about this job.
+    package func assume(_ outline: ScatterJob) { job = outline }
+
+    /// Unlike ``send(_:)``, this throws only if the job's rules have given no answer.
+    package func result(of action: ScatterJobCommand.Action) async throws(CoterieError) -> SchedulingResult {
+        try await repeating(within: timeout) { () throws(CoterieError) in
+            try await backend.command(ScatterJobCommand(id, key: job.key, action))
+        }
+    }
+
     @discardableResult
     public func send(_ action: ScatterJobCommand.Action) async throws(CoterieError) -> SchedulingResult {
         if case .feed = action { try await admission?.value() }
         let earlierResumptions: Int = resumptions
-        let result = try await repeating(within: timeout) { () throws(CoterieError) in
-            try await backend.command(ScatterJobCommand(id, key: job.key, action))
-        }
+        let result: SchedulingResult = try await result(of: action)
         guard let error = result.error else { return result }
         // A job can fail before its input has arrived, and the refusal does not say why.
         guard case .feed = action, error.code == .conflict, let latest = try? await outline() else { throw error }
@@ -169,6 +177,12 @@ public final class JobHandle {
     public func history() async throws(CoterieError) -> AttemptHistory {
         guard job.createdAtLevel >= FeatureLevel.attemptHistory else { return .absent }
         return try await repeating(within: timeout) { () throws(CoterieError) in try await backend.history() }
+    }
+
+    func checkpoints(from shard: Int, isSingle: Bool) async throws(CoterieError) -> CheckpointList {
+        try await repeating(within: timeout) { () throws(CoterieError) in
+            try await backend.checkpoints(from: shard, isSingle: isSingle)
+        }
     }
 
     private func update(segments: Int, batches: Int) async throws(CoterieError) -> ScatterJobUpdate {
@@ -449,7 +463,7 @@ public final class JobHandle {
         }
     }
 
-    private func lossAmong(_ digests: [ContentDigest]) async -> CoterieError? {
+    func lossAmong(_ digests: [ContentDigest]) async -> CoterieError? {
         for start in stride(from: 0, to: digests.count, by: ContentService.locateLimit) {
             let part: [ContentDigest] = Array(digests[start...].prefix(ContentService.locateLimit))
             do { _ = try await backend.content(ContentRequest(.locate, bytes: part.encoded)) } catch {

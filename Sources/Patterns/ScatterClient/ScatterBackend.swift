@@ -16,6 +16,7 @@ public protocol ScatterBackend: AnyObject {
     func update(segments: Int, batches: Int) async throws(CoterieError) -> ScatterJobUpdate
     func content(_ request: ContentRequest) async throws(CoterieError) -> [UInt8]
     func history() async throws(CoterieError) -> AttemptHistory
+    func checkpoints(from shard: Int, isSingle: Bool) async throws(CoterieError) -> CheckpointList
     /// Calls back with the record's revision soon after it changes. Changes may be missed.
     func watch(_ onChange: @escaping (Int?) -> Void)
     /// Calls `onUpdate` with the whole record soon after each change, until `onUpdate` returns false or the watch
@@ -35,6 +36,9 @@ extension ScatterBackend {
         try await update(segments: Int(UInt32.max), batches: Int(UInt32.max)).apply(to: &job)
         return job.history
     }
+
+    /// A job in this process has no checkpoints.
+    public func checkpoints(from shard: Int, isSingle: Bool) async throws(CoterieError) -> CheckpointList { .absent }
 
     public func watchRecord(_ onUpdate: @escaping (ScatterJobUpdate) -> Bool, onEnd: @escaping () -> Void) { onEnd() }
 }
@@ -86,6 +90,16 @@ public final class ClusterBackend: ScatterBackend {
 
     public func history() async throws(CoterieError) -> AttemptHistory {
         try await client.history(of: id, withLogs: true)
+    }
+
+    public func checkpoints(from shard: Int, isSingle: Bool) async throws(CoterieError) -> CheckpointList {
+        let answer: JSONValue = try await client.query(.checkpoints(id, from: shard, isSingle: isSingle))
+        guard let bytes = answer["checkpoints"]?.stringValue.flatMap({ Base64.decode($0) }),
+            let list = try? CheckpointList(encoded: bytes)
+        else {
+            throw CoterieError(.failed, "cannot read the job's checkpoints", hint: "use the release that the nodes run")
+        }
+        return list
     }
 
     public func watch(_ onChange: @escaping (Int?) -> Void) {

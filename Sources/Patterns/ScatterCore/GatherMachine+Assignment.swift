@@ -21,7 +21,7 @@ extension GatherMachine {
     private mutating func serve(onlyIdle: Bool, onlyNear: Bool, _ now: MonotonicTime) {
         var at = 0
         var exhausted: Set<NodeID?> = []
-        while at < waiting.count, counts.pending > queued.count {
+        while at < waiting.count, counts.pending > queued.count, !isAtCap {
             let leaf: LeafID = waiting[at]
             guard !onlyIdle || isIdle(leaf),
                 let shard = takeRetry(for: leaf, now) ?? freshShard(for: leaf, onlyNear: onlyNear, &exhausted)
@@ -109,7 +109,7 @@ extension GatherMachine {
 
     private mutating func hedge(_ now: MonotonicTime) {
         guard let delay = hedgeDelay, now >= recallsPausedUntil, waiting.contains(where: isIdle) else { return }
-        while !waiting.isEmpty, counts.hedged < hedgeBudget, let candidate = hedgeCandidate(delay, now) {
+        while !waiting.isEmpty, !isAtCap, counts.hedged < hedgeBudget, let candidate = hedgeCandidate(delay, now) {
             give(candidate.shard, toWaiting: candidate.waiting, isHedge: true, now)
         }
     }

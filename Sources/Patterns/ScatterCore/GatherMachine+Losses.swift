@@ -36,6 +36,9 @@ extension GatherMachine {
         if forgetsLosses { shards[shard].losses = 0 }
     }
 
+    /// A new checkpoint shows that the shard gets on, however often it has lost its leaf.
+    mutating func forgetLosses(of shard: Int) { (shards[shard].losses, shards[shard].stops) = (0, 0) }
+
     /// How many more losses the shard may have.
     func lossesLeft(of shard: Int) -> Int { options.lossLimit + options.retries - Int(shards[shard].losses) }
 

@@ -8,7 +8,7 @@ extension GatherMachine {
     /// root.
     /// - Parameter elapsed: the time since the job began, or since it was last retried.
     public init(claiming job: ScatterJob, elapsed: TimeSpan, observesFitness: Bool = false, now: MonotonicTime) {
-        var options = GatherOptions(job.spec)
+        var options = GatherOptions(job)
         options.deadline = options.deadline.map { max($0 - elapsed, .zero) }
         options.observesFitness = observesFitness
         options.separates = observesFitness && job.createdAtLevel >= FeatureLevel.separation
@@ -23,7 +23,7 @@ extension GatherMachine {
         fitness.nodes = job.status.unfitNodes.filter(\.isProven)
         earlierAttempts = job.history.latest(inRun: job.run)
         follow(job, now: now)
-        if job.hasFailedFast { abort() }
+        if job.hasFailedFast, !job.steering.startsNoShards { abort() }
     }
 
     /// Adds the shards that the job has received since the last call. A shard that already has a final state in the
@@ -37,6 +37,9 @@ extension GatherMachine {
                 let state: ShardState =
                     job.done.contains(shard) ? .done : job.failed.contains(shard) ? .failed : .timedOut
                 settle(shard, as: state, isAnnounced: false)
+            } else if job.steering.startsNoShards {
+                addShard()
+                cancel(shard: shard)
             } else {
                 addShard()
                 guard !earlierAttempts.isEmpty, let latest = earlierAttempts.removeValue(forKey: shard) else {

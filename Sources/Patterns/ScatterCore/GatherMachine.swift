@@ -16,7 +16,7 @@ import Model
 import ScatterJobs
 
 public struct GatherMachine: Sendable {
-    public let options: GatherOptions
+    public internal(set) var options: GatherOptions
     public let began: MonotonicTime
 
     struct Shard: Sendable {
@@ -326,9 +326,11 @@ public struct GatherMachine: Sendable {
         }
         consider(review.due)
         if !waiting.isEmpty && isOpen && !isGivingUp {
-            consider(nextRetry)
             consider(nextRecall)
-            consider(nextHedge)
+            if !isAtCap {
+                consider(nextRetry)
+                consider(nextHedge)
+            }
         }
         return next
     }

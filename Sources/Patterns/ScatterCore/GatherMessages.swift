@@ -173,6 +173,8 @@ public enum GatherMessage: Hashable, Sendable {
     /// The leaf closes the connection because it hears nothing, and keeps its shard. A root of 0.6.0 or earlier does not
     /// know this message, and closes the connection too.
     case redialling
+    /// The cluster has committed a checkpoint of this attempt. Needs ``FeatureLevel/checkpoints``.
+    case checkpointStored(AttemptID)
 
     // Root to leaf.
     case leafWelcome(job: String)
@@ -204,6 +206,8 @@ public enum GatherMessage: Hashable, Sendable {
     case watch(AttemptID, crowdLimit: Int?)
     /// The job's record has the start of this attempt.
     case proceed(AttemptID)
+    /// The job's record has new settings. Needs ``FeatureLevel/jobUpdates``.
+    case jobUpdated
 
     /// Inspects or cancels running shards. Sent between client and root, and between root and leaf. A peer of an
     /// earlier release closes the connection when it receives this message.
@@ -258,6 +262,8 @@ public enum GatherMessage: Hashable, Sendable {
         case .storedInput: 58
         case .watch: 59
         case .proceed: 60
+        case .jobUpdated: 61
+        case .checkpointStored: 86
         case .inspection: 90
         case .direct: 91
         }
@@ -350,11 +356,14 @@ public enum GatherMessage: Hashable, Sendable {
             w.u64(attempt.number)
             outcome.encode(into: &w)
             facts.encode(into: &w)
-            if let timing = facts.timing { for value in [timing.startedAt, timing.storedCPU] { w.natural(value) } }
+            guard let timing = facts.timing else { break }
+            for value in [timing.startedAt, timing.storedCPU] { w.natural(value) }
+            if facts.isShortened { w.bool(true) }
         case .watch(let attempt, let limit):
             w.u64(attempt.number)
             w.natural(limit ?? 0)
-        case .queued(let attempt), .started(let attempt), .proceed(let attempt): w.u64(attempt.number)
+        case .queued(let attempt), .started(let attempt), .proceed(let attempt), .checkpointStored(let attempt):
+            w.u64(attempt.number)
         case .onNode(let node): node.write(to: &w)
         case .offer(let attempt, let shard, let number):
             w.u64(attempt.number)
@@ -379,7 +388,8 @@ public enum GatherMessage: Hashable, Sendable {
         case .release(let attempts), .returned(let attempts):
             w.count(attempts.count)
             for attempt in attempts { w.u64(attempt.number) }
-        case .filesEnd, .inputEnd, .done, .inputTaken, .ask, .alive, .stop, .recall, .leaving, .redialling: break
+        case .filesEnd, .inputEnd, .done, .inputTaken, .ask, .alive, .stop, .recall, .leaving, .redialling, .jobUpdated:
+            break
         }
     }
 
@@ -448,11 +458,14 @@ public enum GatherMessage: Hashable, Sendable {
                 facts.timing = AttemptTiming(
                     startedAt: try r.natural(max: 1 << 50), storedCPU: try r.natural(max: 1 << 44))
             }
+            if !r.isAtEnd { facts.isShortened = try r.bool() }
             return .finished(attempt, outcome, facts)
         case 59:
             let (attempt, limit) = (AttemptID(try r.u64()), try r.natural(max: 1 << 20))
             return .watch(attempt, crowdLimit: limit > 0 ? limit : nil)
         case 60: return .proceed(AttemptID(try r.u64()))
+        case 61: return .jobUpdated
+        case 86: return .checkpointStored(AttemptID(try r.u64()))
         case 38:
             return .offer(
                 AttemptID(try r.u64()), shard: try r.natural(max: GatherProgress.shardLimit),

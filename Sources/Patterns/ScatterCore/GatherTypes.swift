@@ -1,5 +1,6 @@
 // Inputs and outputs of ``GatherMachine``, the state machine of one scatter-gather job.
 import Model
+import ScatterJobs
 
 /// The part of a ``ScatterGatherSpec`` that decides about attempts.
 public struct GatherOptions: Hashable, Sendable {
@@ -12,6 +13,8 @@ public struct GatherOptions: Hashable, Sendable {
     public var deadline: TimeSpan?
     /// The fraction of the shards that must succeed, from 0 to 1.
     public var minSuccess = 1.0
+    /// The most attempts at a time.
+    public var cap: Int?
     /// The job ends when a shard has failed for good.
     public var failsFast = false
     /// Whether all attempts write into one shared directory. If so, a silent leaf keeps every shard that it may have
@@ -74,11 +77,15 @@ public struct GatherOptions: Hashable, Sendable {
         shardTimeout = spec.sharesSlots || spec.streamLeaf || isExclusive || fetchesLate ? nil : spec.shardTimeout
     }
 
-    /// Shards that must succeed out of `total`.
-    public func required(of total: Int) -> Int {
-        let share = minSuccess * Double(total)
-        return min(total, max(0, Int((share - 1e-9).rounded(.up))))
+    init(_ job: ScatterJob) {
+        self.init(job.spec)
+        cap = job.steering.cap
+        // Only a leaf knows which limit its attempt has, and how long it takes to restore and store a checkpoint.
+        if job.steering.hasNewTimeLimit || job.spec.checkpoint != nil { shardTimeout = nil }
     }
+
+    /// Shards that must succeed out of `total`.
+    public func required(of total: Int) -> Int { ScatterGatherSpec.required(minSuccess, of: total) }
 }
 
 /// Identifies one connection of a leaf. The driver numbers connections in ascending order, so a leaf that reconnects

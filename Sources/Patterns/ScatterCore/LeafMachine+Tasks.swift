@@ -63,6 +63,11 @@ extension LeafMachine {
         waiting.append(id, shard: tasks.values[at].shard)
     }
 
+    /// The cluster has committed a checkpoint of this attempt, which may be stopping and so be no task any more.
+    public mutating func checkpointStored(by attempt: AttemptID) {
+        if case .ready = phase { send(.checkpointStored(attempt)) }
+    }
+
     // MARK: - Results
 
     /// The program is done with a task.

@@ -232,6 +232,7 @@ public struct LeafMachine {
         case .adopted(let old, let new): adopted(old, as: new)
         case .cancel(let attempt, let grace): if let id = taskOfAttempt[attempt] { drop(id, grace: grace) }
         case .release(let attempts): for attempt in attempts { if let id = taskOfAttempt[attempt] { drop(id) } }
+        case .jobUpdated: effects.append(.readUpdate)
         case .recall: recalled(now: now)
         case .inspection(.request(let request)): effects.append(.answer(request))
         case .inspection(.interrupt(let shard)):

@@ -73,6 +73,8 @@ public enum LeafEffect: Equatable, Sendable {
     indirect case setUp(ScatterJob)
     /// Answered by ``LeafMachine/epochRead(_:)``.
     case readEpoch
+    /// Read the job's record, and apply what an update may have changed to the running and the later shards.
+    case readUpdate
     /// Answered by ``LeafMachine/leasesRead(_:now:)``, after a linearizable read.
     case readLeases
     /// Write a part of one of the job's files. Only used if the job is not stored in the cluster (not replicated), so

@@ -103,6 +103,13 @@ extension RootMachine {
         plan.started(id, now: now)
     }
 
+    mutating func checkpointStored(by id: AttemptID, at leaf: LeafID) {
+        guard let attempt = attempts[id], attempt.leaf == leaf else { return }
+        checkpointWriters[attempt.shard] = max(checkpointWriters[attempt.shard] ?? 0, attempt.number)
+        plan.forgetLosses(of: attempt.shard)
+        notes.forgetLosses(of: attempt.shard)
+    }
+
     mutating func output(_ bytes: [UInt8], of id: AttemptID, from leaf: LeafID) {
         guard let index = index(of: id, from: leaf) else { return }
         attempts.values[index].bodyBytes += bytes.count
@@ -182,6 +189,7 @@ extension RootMachine {
         case .gaveUp(let failure, let outcome): giveUp(failure, outcome)
         case .settled(let shard, let state):
             forgetFailure(of: shard)
+            if !checkpointWriters.isEmpty { checkpointWriters[shard] = nil }
             noteEnd(ofShard: shard, state, now: now)
         case .setupFailed: if let failedSetup { fail(by: failedSetup, sparesRunning: true, now: now) }
         case .finished:

@@ -38,6 +38,8 @@ struct AttemptNotes {
         }
     }
 
+    mutating func forgetLosses(of shard: Int) { for id in openIDs(of: shard) { open[id]?.attempt.tally.losses = 0 } }
+
     fileprivate func openIDs(of shard: Int) -> [SlowAttempt.ID] {
         open.keys.filter { $0.shard == shard }.sorted { $0.number < $1.number }
     }

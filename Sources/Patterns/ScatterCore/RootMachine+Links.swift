@@ -38,6 +38,7 @@ extension RootMachine {
             links[at].announced.subtract(attempts)
             stopAwaiting(pod: links[at].pod, now: now)
             plan.returned(attempts, by: leaf, now: now)
+        case .checkpointStored(let attempt): checkpointStored(by: attempt, at: leaf)
         case .redialling: lose(leaf, isSilent: true, now: now)
         case .leaving:
             links[at].withheldAsks = 0
@@ -144,7 +145,8 @@ extension RootMachine {
         }
         reviewSlowAttempts(now: now)
         sendNotes()
-        if phase != .dispatching { review(now: now) }
+        if phase != .dispatching || plan.options.cap != nil { review(now: now) }
+        plan.recallBeyondCap()
     }
 
     /// The connection has ended, or the driver wants it closed.

@@ -44,9 +44,11 @@ extension RootMachine {
     }
 
     /// Decides between an offered attempt and those that other connected leaves run of its shard. The earlier attempt is
-    /// ahead, and wins. Both continue if one is a hedge, or if the earlier one's leaf is about to be stopped.
+    /// ahead, and wins. Both continue if one is a hedge, or if the earlier one's leaf is about to be stopped. With
+    /// checkpoints only one can continue, and an attempt is over once a later one has stored.
     /// - Returns: the leaves that keep their attempts; nil if the offered attempt must end.
     func sparedLeaves(byOfferOf shard: Int, number: Int, from link: RootLink) -> [LeafID]? {
+        guard number >= checkpointWriters[shard] ?? 0 else { return nil }
         guard !plan.options.isExclusive, plan.shards.indices.contains(shard), plan.shards[shard].copies > 0 else {
             return []
         }
@@ -57,7 +59,11 @@ extension RootMachine {
             else { continue }
             let isRivalAhead: Bool = attempts[copy.id].map { $0.number < number } ?? false
             if outages.isEvicted(isRivalAhead ? rival : link) || (isRivalAhead ? spec.hedge != .off : copy.isHedge) {
-                spared.append(rival.id)
+                guard spec.checkpoint != nil else {
+                    spared.append(rival.id)
+                    continue
+                }
+                if !isRivalAhead { return nil }
             } else if isRivalAhead {
                 return nil
             }

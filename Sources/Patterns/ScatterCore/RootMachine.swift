@@ -72,6 +72,10 @@ public struct RootMachine {
     /// The last failed attempt of each shard that is not settled yet.
     var lastFailures: [Int: FailedAttempt] = [:]
     var notes: AttemptNotes
+    /// By unfinished shard: the number of the latest attempt that has stored a checkpoint.
+    var checkpointWriters: [Int: Int] = [:]
+    /// The ``JobSteering/updates`` that the plan and the leaves know of.
+    private var updates: Int
     /// The first setup failure. It is kept while other nodes try the setup, and fails the job if none succeeds.
     var failedSetup: LeafFailure?
     private var abort: Abort?
@@ -96,6 +100,7 @@ public struct RootMachine {
         opensAt = now + (epoch - job.run > 1 ? RootMachine.adoptionTime : .zero)
         hasFiles = job.isOpen
         notes = AttemptNotes(job, isReplicated: settings.isReplicated)
+        updates = job.steering.updates
         var plan = GatherMachine(claiming: job, elapsed: elapsed, observesFitness: settings.isPlacedByLeader, now: now)
         var lastLink: UInt64 = 0
         func newLeaf() -> LeafID {
@@ -200,6 +205,11 @@ public struct RootMachine {
     public mutating func follow(_ job: ScatterJob, now: MonotonicTime) {
         plan.locate(job.input)
         review(now: now)
+        if job.steering.updates != updates {
+            updates = job.steering.updates
+            plan.update(to: job, now: now)
+            for link in links where link.phase == .welcomed { send(.jobUpdated, to: link.id) }
+        }
         plan.follow(job, now: now)
         hasFiles = job.isOpen
         for at in links.indices { welcome(at) }

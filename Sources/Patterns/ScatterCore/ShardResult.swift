@@ -66,6 +66,9 @@ public struct AttemptFacts: Hashable, Sendable {
     public var leftover = ""
     /// Only for a job from ``FeatureLevel/resultDetails`` on. Heads and messages each encode it in their own way.
     public var timing: AttemptTiming?
+    /// Whether the attempt continued from a checkpoint that ``StoredCheckpoint/followsOutput``. It travels only with ``timing``,
+    /// and a head has it as its warning.
+    public var isShortened: Bool = false
 
     /// The notice that is appended to a command's standard error if its background processes were killed.
     public static let killedProcessesNotice: String = LegacyWording.killedProcesses
@@ -102,7 +105,7 @@ public struct ShardResult: Hashable, Sendable {
     public var attempts: Int
     /// The shard's argument, file or parameters.
     public var label: String
-    /// Why the shard or merge failed. For a merge that succeeded, a warning about its input.
+    /// Why the shard or merge failed. For a merge that succeeded, a warning about its input, and for a shard one about its output.
     public var error: String
     public var facts: AttemptFacts
     public var source: ResultSource?
@@ -116,7 +119,7 @@ public struct ShardResult: Hashable, Sendable {
         self.node = node
         self.attempts = attempts
         self.label = label
-        self.error = error
+        self.error = state == .done && facts.isShortened ? ResultBatch.shortenedWarning : error
         self.facts = facts
     }
 
@@ -250,6 +253,7 @@ extension ResultBatch {
         }
         // A result from the cache took no attempt.
         if result.state == .done, result.attempts == 0 { reused += 1 }
+        if result.warning == ResultBatch.shortenedWarning { shortened.insert(shard) }
         outputBytes += result.facts.outputBytes
         let facts = result.facts
         hasNotes =

@@ -166,10 +166,12 @@ final class CommandProcess {
     }
 
     var input: ByteStream? { child?.input }
+    var isStopping: Bool { stopping != nil }
 
-    /// Stops the command once it has run for `time`.
-    func limit(to time: TimeSpan, wait: TimeSpan) {
-        timer.start(after: time) { [weak self] in self?.stop(as: .timedOut, wait: wait) }
+    /// Stops the command once it has run for `time` in all. Replaces an earlier limit; nil removes it.
+    func limit(to time: TimeSpan?, wait: TimeSpan) {
+        guard let time else { return timer.stop() }
+        timer.start(at: began + time) { [weak self] in self?.stop(as: .timedOut, wait: wait) }
     }
 
     /// Ends the command early, as ``TreeStop`` describes. Its outcome is `verdict`, whatever its exit code. A command

@@ -30,11 +30,14 @@ final class CommandRunner: ShardRunner {
     private var bundle: PlacedBundle?
     /// The job's data, if its shards are lists of references.
     private let references: JobHandle?
+    private let checkpoints: LeafCheckpoints?
+    private var keeper: CheckpointKeeper?
 
     init(
         loop: EventLoop, spec: ScatterGatherSpec, stopWait: TimeSpan, options: GatherLeafOptions, workspace: Workspace,
-        resolvingThrough references: JobHandle? = nil
+        resolvingThrough references: JobHandle? = nil, checkpoints: LeafCheckpoints? = nil
     ) {
+        self.checkpoints = checkpoints
         self.references = references
         self.loop = loop
         self.spec = spec
@@ -63,14 +66,17 @@ final class CommandRunner: ShardRunner {
     private func run(_ task: ShardTask, resolved: ResolvedShard?) {
         let input: ResultBuffer = resolved?.input ?? task.input
         bundle = spec.shardsAreFiles ? PlacedBundle(input, in: workspace.directory) : nil
-        guard let bundle else {
+        keeper = checkpoints.map { CheckpointKeeper(for: task, in: $0) }
+        guard bundle != nil || keeper != nil else {
             do { try start(task, resolved: resolved) } catch { fail(task, error) }
             return
         }
         loop.spawn { [self] in
             do throws(CoterieError) {
-                try await bundle.unpack(input, on: loop)
-                guard onEnd != nil, !task.isDropped else { return finish(task, ShardTask.Result(.cancelled)) }
+                try await bundle?.unpack(input, on: loop)
+                guard try await keeper?.fetch() ?? true, onEnd != nil, !task.isDropped else {
+                    return finish(task, ShardTask.Result(.cancelled))
+                }
                 try start(task, resolved: resolved)
             } catch { fail(task, error) }
         }
@@ -83,17 +89,29 @@ final class CommandRunner: ShardRunner {
     }
 
     func cancel(_ task: ShardTask, grace: TimeSpan) {
-        if task === current { process?.stop(as: .cancelled, wait: grace) }
+        guard task === current else { return }
+        // An attempt that gets less time has been superseded, and must not replace the other one's checkpoint.
+        if grace < stopWait, onEnd != nil, process?.isStopping != true { keeper?.close() }
+        keeper?.hurry()
+        process?.stop(as: .cancelled, wait: grace)
+    }
+
+    func limitChanged() {
+        guard let current, let process, process.end == nil else { return }
+        process.limit(to: current.timeLeft(now: process.began), wait: stopWait)
     }
 
     func stop(then: @escaping () -> Void) {
         onEnd = nil
         onGiveUp = nil
-        guard let process, process.end == nil else { return then() }
+        guard let process else { return then() }
+        guard process.end == nil else { return storeLastCheckpoint(hasResult: false, then: then) }
+        keeper?.hurry()
         process.onEnd = { [weak self] end in
             self?.lastErrors = OutputTail(limit: AttemptFacts.errorLimit)
             end.standardError.withUnsafeBytes { self?.lastErrors?.append($0) }
-            then()
+            guard let self else { return then() }
+            storeLastCheckpoint(hasResult: false, then: then)
         }
         process.stop(as: .cancelled, wait: stopWait)
     }
@@ -101,6 +119,12 @@ final class CommandRunner: ShardRunner {
     func kill() {
         onEnd = nil
         process?.kill()
+        keeper?.close()
+        checkpoints?.handle.close()
+    }
+
+    private func storeLastCheckpoint(hasResult: Bool, then: @escaping () -> Void) {
+        if let keeper { keeper.finish(hasResult: hasResult, then: then) } else { then() }
     }
 
     private func start(_ task: ShardTask, resolved: ResolvedShard?) throws(CoterieError) {
@@ -111,7 +135,7 @@ final class CommandRunner: ShardRunner {
         }
         (variables["COTERIE_SHARD"], variables["COTERIE_ATTEMPT"]) = ("\(task.order.shard)", "\(task.order.number)")
         (variables["COTERIE_SHARDS"], variables["COTERIE_OUT"]) = (task.order.total.map { "\($0)" }, workspace.output)
-        let time = task.timeLeft(limit: spec.shardTimeout, now: loop.now)
+        let time = task.timeLeft(now: loop.now)
         variables["COTERIE_DEADLINE_MILLISECONDS"] = time.map { "\(max($0.milliseconds, 1))" }
         variables = spec.withholding(variables)
 
@@ -149,6 +173,16 @@ final class CommandRunner: ShardRunner {
         } else if task.input.count > 0 {
             input = .descriptor(try task.input.descriptor())
         }
+        if let keeper {
+            words = UnbufferedOutput.prefix(given: CommandProcess.inherited.merging(variables) { $1 }) + words
+            variables.merge(UnbufferedOutput.variables.filter { CommandProcess.inherited[$0.key] == nil }) { own, _ in
+                own
+            }
+            keeper.onOutdated = { [weak self] in
+                if task === self?.current { self?.process?.stop(as: .cancelled, wait: .zero) }
+            }
+            try keeper.begin { [weak self, workspace] in self?.process?.output.count ?? 0 > 0 || workspace.hasOutput }
+        }
         let process = try CommandProcess(
             loop: loop, words, of: shell, in: workspace.directory, variables: variables, input: input,
             scratch: options.scratch
@@ -170,6 +204,12 @@ final class CommandRunner: ShardRunner {
             let notes: ShellNotes? = Shell(of: spec, notesIn: workspace.notes).notes
             if notes?.hasFailedBeforeLastStage != true { end.outcome = .exited(0) }
         }
+        end.facts.isShortened = keeper?.isShortened ?? false
+        storeLastCheckpoint(hasResult: end.outcome == .exited(0)) { [self] in collectFiles(of: task, after: end) }
+    }
+
+    private func collectFiles(of task: ShardTask, after end: CommandProcess.End) {
+        var end: CommandProcess.End = end
         let wantsFiles: Bool =
             switch end.outcome {
             case .exited(0): true
@@ -198,7 +238,14 @@ final class CommandRunner: ShardRunner {
 
     private func finish(_ task: ShardTask, _ result: ShardTask.Result) {
         var result = result
-        do { result.facts.noteDiscarded(try (bundle.take()?.remove() ?? []) + workspace.tidy()) } catch {
+        if let keeper = keeper.take() {
+            keeper.close()
+            checkpoints?.place.clear()
+        }
+        do {
+            let written: [RawPath] = try (bundle.take()?.remove() ?? []) + workspace.tidy()
+            result.facts.noteDiscarded(written.filter { $0.text != spec.checkpoint })
+        } catch {
             onGiveUp?("cannot restore the working directory: \(error.message)", "")
         }
         current = nil

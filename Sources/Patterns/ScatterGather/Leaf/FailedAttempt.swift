@@ -6,7 +6,7 @@ extension ShardTask {
     /// Whether this failed attempt may be the shard's last. The files of any other failed attempt are not worth
     /// sending.
     func mayBeLastAttempt(_ outcome: AttemptOutcome, in spec: ScatterGatherSpec) -> Bool {
-        outcome.verdict == .final || order.number > spec.retries || spec.hedge != .off
+        outcome.verdict == .final || order.number > retries || spec.hedge != .off
     }
 }
 

@@ -23,6 +23,8 @@ public final class GatherLeaf: SuppliedContainer {
     /// which means that the cluster stores it.
     private var handle: JobHandle?
     private var job = ScatterJob.absent
+    /// What an update may change, from the newest record that was read.
+    private var updatable: (revision: Int, limit: TimeSpan?, retries: Int)
     private var tasks: [LeafTaskID: ShardTask] = [:]
     private let alarm: LoopTimer
     private let beat: LoopTimer
@@ -49,6 +51,7 @@ public final class GatherLeaf: SuppliedContainer {
                 storedResultBytes: ResultBuffer.memoryLimit + 1...ResultWriter.resultLimit))
         disk = FullDisk(
             directory: options.scratch, node: options.node, job: options.gather, transport: transport, loop: loop)
+        updatable = (0, options.spec?.shardTimeout, ScatterGatherSpec.defaultRetries)
         alarm = LoopTimer(loop: loop)
         beat = LoopTimer(loop: loop)
     }
@@ -111,6 +114,7 @@ public final class GatherLeaf: SuppliedContainer {
                 let epoch: Int? = try? await handle?.outline().epoch
                 change { $0.epochRead(epoch) }
             }
+        case .readUpdate: loop.spawn { [self] in if let job = try? await handle?.outline() { takeUpdate(from: job) } }
         case .readLeases:
             transport.leaf(options.name, of: options.gather) { [weak self, loop] answer in
                 self?.change { $0.leasesRead((try? answer.get()).flatMap(LeafLeases.init(inJob:)), now: loop.now) }
@@ -227,8 +231,19 @@ public final class GatherLeaf: SuppliedContainer {
             var job: ScatterJob = try await handle.outline()
             job.spec.preferLoginVariables()
             job.spec.limitThreads()
+            takeUpdate(from: job)
             change { $0.jobRead(job) }
         }
+    }
+
+    private func takeUpdate(from job: ScatterJob) {
+        guard job.revision > updatable.revision else { return }
+        updatable = (job.revision, job.spec.shardTimeout, job.spec.retries)
+        for task in tasks.values {
+            task.limit = task.limit.flatMap { own in job.spec.shardTimeout.map { max(own, $0) } }
+            task.retries = job.spec.retries
+        }
+        runner?.limitChanged()
     }
 
     private func setUp(_ job: ScatterJob) {
@@ -262,8 +277,18 @@ public final class GatherLeaf: SuppliedContainer {
                     onRoom: { [weak self] in self?.change { $0.drained() } })
                 : CommandRunner(
                     loop: loop, spec: job.spec, stopWait: job.stopWait, options: options, workspace: workspace,
-                    resolvingThrough: job.hasReferenceShards ? handle : nil))
+                    resolvingThrough: job.hasReferenceShards ? handle : nil,
+                    checkpoints: checkpoints(of: job, in: workspace)))
         change { $0.didSetUp(job) }
+    }
+
+    private func checkpoints(of job: ScatterJob, in workspace: Workspace) -> LeafCheckpoints? {
+        guard let path = job.spec.checkpoint else { return nil }
+        let checkpoints = LeafCheckpoints(
+            CheckpointPlace(path, in: workspace, scratch: options.scratch), of: job,
+            backend: transport.backend(for: job.id), pod: options.name, loop: loop, report: report)
+        checkpoints.onStored = { [weak self] task in self?.change { $0.checkpointStored(by: task.attempt) } }
+        return checkpoints
     }
 
     private func use(_ runner: any ShardRunner) {
@@ -294,6 +319,7 @@ public final class GatherLeaf: SuppliedContainer {
 
     private func run(_ task: ShardTask) {
         if let error = task.inputError { return ended(task, with: ShardTask.Result(AttemptOutcome(unstarted: error))) }
+        (task.limit, task.retries) = (updatable.limit, updatable.retries)
         runner?.run(task)
     }
 

@@ -63,6 +63,10 @@ final class ShardTask {
     let deadline: MonotonicTime?
     /// The task's attempt id, which changes when another root adopts the task.
     var attempt: AttemptID
+    /// The time limit of the attempt, which is set when it runs and can then only rise; nil for none.
+    var limit: TimeSpan?
+    /// The retries that the job allows at present.
+    var retries: Int = 0
     var input: ResultBuffer
     /// Why the input could not be kept. The task then fails when its turn comes.
     var inputError: CoterieError?
@@ -86,7 +90,7 @@ final class ShardTask {
     }
 
     /// The time limit for the task if it starts now; nil for no limit.
-    func timeLeft(limit: TimeSpan?, now: MonotonicTime) -> TimeSpan? {
+    func timeLeft(now: MonotonicTime) -> TimeSpan? {
         if isInterrupted { return .milliseconds(1) }
         return [deadline.map { max($0 - now, .milliseconds(1)) }, limit].compactMap { $0 }.min()
     }
@@ -113,6 +117,8 @@ protocol ShardRunner: AnyObject {
     var running: RunningCommand? { get }
     func run(_ task: ShardTask)
     func cancel(_ task: ShardTask, grace: TimeSpan)
+    /// Call this when the ``ShardTask/limit`` of a running task may have risen.
+    func limitChanged()
     /// Stops the running command in order, and calls `then` when its processes are gone, perhaps at once. No other
     /// callback follows.
     func stop(then: @escaping () -> Void)

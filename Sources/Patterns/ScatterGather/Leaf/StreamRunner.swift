@@ -154,8 +154,14 @@ final class StreamRunner: ShardRunner {
     /// Starts the timeout of the oldest unanswered shard, on which the program now begins.
     private func awaitAnswer() {
         lastAnswer = loop.now
-        guard let time = sent.first?.timeLeft(limit: spec.shardTimeout, now: lastAnswer) else { return timer.stop() }
-        timer.start(after: time) { [weak self, stopWait] in
+        startTimer()
+    }
+
+    func limitChanged() { if timer.isActive { startTimer() } }
+
+    private func startTimer() {
+        guard let time = sent.first?.timeLeft(now: lastAnswer) else { return timer.stop() }
+        timer.start(at: lastAnswer + time) { [weak self, stopWait] in
             self?.hasTimedOut = true
             self?.process?.stop(wait: stopWait)
         }

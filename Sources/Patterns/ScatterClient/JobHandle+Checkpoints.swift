@@ -1,0 +1,136 @@
+// Lists and reads the checkpoints of a job, for the leaves that restore them and for clients.
+import EventLoop
+import JobFiles
+import Model
+import Protocol
+import ScatterJobs
+import Wire
+
+extension JobHandle {
+    package typealias Sink = (ArraySlice<UInt8>) async throws(CoterieError) -> Void
+
+    private static let blobsInFlight: Int = 3
+    /// How often a client starts again because the shard has stored a newer version meanwhile.
+    private static let rereadLimit: Int = 5
+
+    /// All checkpoints, without their blobs. Empty for a job without the option.
+    package func checkpoints() async throws(CoterieError) -> CheckpointList {
+        guard job.spec.checkpoint != nil else { return .absent }
+        var list: CheckpointList = try await checkpoints(from: 0, isSingle: false)
+        while let next = list.next {
+            let page: CheckpointList = try await checkpoints(from: next, isSingle: false)
+            (list.shards, list.next, list.now) = (list.shards + page.shards, page.next, page.now)
+        }
+        return list
+    }
+
+    /// A list with at most this shard, and with its blobs.
+    package func checkpoint(of shard: Int) async throws(CoterieError) -> CheckpointList {
+        job.spec.checkpoint == nil ? .absent : try await checkpoints(from: shard, isSingle: true)
+    }
+
+    /// Passes on the file's content. Throws `conflict` if the version has been replaced, and `notFound` if it is lost.
+    /// - Parameter onWait: called repeatedly while no node gives a part.
+    package func read(
+        _ checkpoint: StoredCheckpoint, of shard: Int, to take: Sink,
+        onWait: @escaping (CoterieError) async throws(CoterieError) -> Void
+    ) async throws(CoterieError) {
+        var blobs: ArraySlice<Blob> = checkpoint.blobs[...]
+        var fetches: FIFO<LoopFuture<[UInt8]>> = FIFO()
+        while true {
+            while fetches.count < JobHandle.blobsInFlight, let blob = blobs.popFirst() {
+                fetches.append(
+                    LoopFuture(on: loop) { () throws(CoterieError) in
+                        try await self.fetch(blob, of: checkpoint.version, shard: shard, onWait: onWait)
+                    })
+            }
+            guard let next = fetches.popFirst() else { return }
+            try await take(await next.value().dropFirst(CheckpointMark.size))
+        }
+    }
+
+    private func fetch(
+        _ blob: Blob, of version: CheckpointVersion, shard: Int,
+        onWait: (CoterieError) async throws(CoterieError) -> Void
+    ) async throws(CoterieError) -> [UInt8] {
+        let bytes: [UInt8] = try await repeating(within: dataTimeout) { () throws(CoterieError) in
+            try await content(ContentRequest(.get, blob))
+        } onFailure: { error throws(CoterieError) in
+            // A new version is committed before the old files go, so the record is read after the nodes have answered.
+            let loss: CoterieError? = await lossAmong([blob.digest])
+            guard try await checkpoint(of: shard).shards.first?.stored?.version == version else {
+                throw CoterieError(
+                    .conflict, "the checkpoint of shard \(shard) was replaced while it was read", hint: "try again")
+            }
+            guard loss == nil else {
+                throw CoterieError(.notFound, "the checkpoint of shard \(shard) is lost: no member has a part of it")
+            }
+            try await onWait(error)
+            await loop.sleep(.milliseconds(400))
+        }
+        let mark = CheckpointMark(beginning: bytes[...], ofJob: job.key)
+        guard bytes.count == blob.size, mark == CheckpointMark(shard: shard, version: version) else {
+            throw CoterieError(.failed, "a part of the checkpoint of shard \(shard) belongs to something else")
+        }
+        return bytes
+    }
+
+    /// Passes on a tar archive with the shard's checkpoint under the file's name.
+    /// - Parameter begin: gets the archive's size first.
+    package func readCheckpointArchive(of shard: Int, begin: (Int) -> Void = { _ in }, to take: Sink)
+        async throws(CoterieError)
+    {
+        guard let path = job.spec.checkpoint, let stored = try await checkpoint(of: shard).shards.first?.stored else {
+            throw CoterieError(.notFound, "shard \(shard) of gather \(id) has no checkpoint")
+        }
+        let names: [String] = path.pathComponents()
+        let folders: [TarEntry] = (1..<names.count).map {
+            TarEntry(path: names.prefix($0).joined(separator: "/"), kind: .directory, mode: 0o755)
+        }
+        let file = TarEntry(path: path, kind: .file(bytes: UInt64(stored.bytes)), mode: UInt32(stored.permissions))
+        let head: [UInt8] = (folders + [file]).flatMap(\.header)
+        let end: [UInt8] = Array(repeating: 0, count: TarEntry.padding(after: UInt64(stored.bytes))) + TarEntry.end
+        begin(head.count + stored.bytes + end.count)
+        try await take(head[...])
+        let began: MonotonicTime = loop.now
+        defer { note(nil) }
+        try await read(stored, of: shard, to: take) { [self] in if loop.now - began > JobHandle.quietWait { note($0) } }
+        try await take(end[...])
+    }
+
+    /// Writes each shard's checkpoint into a folder of its own, `checkpoint-N`.
+    /// - Parameter shard: if set, only this shard's.
+    /// - Returns: the shards that had one, and their folders.
+    package func saveCheckpoints(below directory: String, shard: Int? = nil) async throws(CoterieError)
+        -> [(shard: Int, folder: String)]
+    {
+        var saved: [(shard: Int, folder: String)] = []
+        for entry in try await checkpoints().shards where entry.stored != nil && shard ?? entry.shard == entry.shard {
+            let path: String = directory + (directory.hasSuffix("/") ? "" : "/") + "checkpoint-\(entry.shard)"
+            if try await saveCheckpoint(of: entry.shard, in: path) { saved.append((entry.shard, path)) }
+        }
+        return saved
+    }
+
+    /// Returns false if the shard has succeeded meanwhile.
+    private func saveCheckpoint(of shard: Int, in path: String) async throws(CoterieError) -> Bool {
+        var rereads: Int = 0
+        while try await checkpoint(of: shard).shards.first?.stored != nil {
+            let installation: OutputFolder.Installation = try OutputFolder(path: path).begin(shard: shard)
+            do throws(CoterieError) {
+                try await readCheckpointArchive(of: shard) { piece throws(CoterieError) in
+                    try await loop.blocking {
+                        Result { () throws(CoterieError) in try installation.take(Array(piece)) }
+                    }
+                    .get()
+                }
+                try await loop.blocking { Result { () throws(CoterieError) in try installation.finish() } }.get()
+                return true
+            } catch {
+                rereads += 1
+                guard error.code == .conflict, rereads <= JobHandle.rereadLimit else { throw error }
+            }
+        }
+        return false
+    }
+}

@@ -1,0 +1,225 @@
+// Restores the checkpoint of one attempt, and stores its new versions. ``CheckpointMachine`` decides when.
+import EventLoop
+import Glibc
+import Model
+import PatternKit
+import ScatterClient
+import ScatterCore
+import ScatterJobs
+
+/// What the attempts of one leaf share.
+final class LeafCheckpoints {
+    /// How long a request may go without an answer. A leaf that is stopping must not wait for a cluster that is gone.
+    private static let requestTimeout: TimeSpan = .seconds(15)
+
+    let place: CheckpointPlace
+    /// A handle of its own, so that results do not queue behind a large upload.
+    let handle: JobHandle
+    let pod: String
+    let report: Report
+    var onStored: (ShardTask) -> Void = { _ in }
+    /// Each warning costs a commit, so a leaf gives it once.
+    fileprivate var warnings: Set<String> = []
+
+    init(
+        _ place: CheckpointPlace, of job: ScatterJob, backend: any ScatterBackend, pod: String, loop: EventLoop,
+        report: @escaping Report
+    ) {
+        self.place = place
+        self.pod = pod
+        self.report = report
+        handle = JobHandle(loop: loop, id: job.id, backend: backend, timeout: LeafCheckpoints.requestTimeout)
+        handle.assume(job)
+        handle.dataTimeout = nil
+    }
+}
+
+final class CheckpointKeeper {
+    private static let lookInterval: TimeSpan = .milliseconds(50)
+    private static let retryPause: TimeSpan = .milliseconds(250)
+
+    var onOutdated: () -> Void = {}
+    var isShortened: Bool { machine.isShortened }
+    private let task: ShardTask
+    private let leaf: LeafCheckpoints
+    private let loop: EventLoop
+    private let timer: LoopTimer
+    private var machine: CheckpointMachine
+    private var watch: CheckpointWatch?
+    private var hasOutput: () -> Bool = { false }
+    private var stored: (version: StoredCheckpoint, isFetched: Bool)?
+    private var newest: CheckpointFile?
+    private var isClosed: Bool = false
+    private var hasEnded: Bool = false
+    private var afterEnd: [() -> Void] = []
+    private var shard: Int { task.order.shard }
+
+    init(for task: ShardTask, in leaf: LeafCheckpoints) {
+        self.task = task
+        self.leaf = leaf
+        loop = leaf.handle.loop
+        timer = LoopTimer(loop: loop)
+        machine = CheckpointMachine(
+            shard: task.order.shard, run: leaf.handle.job.run, attempt: task.attempt, pod: leaf.pod)
+    }
+
+    // MARK: - Before the command starts
+
+    /// Makes this attempt the one that may store, and fetches the stored version. Waits for as long as that takes.
+    /// Returns false if the attempt is no longer wanted.
+    func fetch() async throws(CoterieError) -> Bool {
+        try await loop.blocking { [place = leaf.place] in Result { () throws(CoterieError) in try place.prepare() } }
+            .get()
+        var waitsUntil: MonotonicTime?
+        while isWanted {
+            do throws(CoterieError) {
+                if try await leaf.handle.checkpoint(of: shard).isWriterStopping, loop.now < waitsUntil ?? .distantFuture
+                {
+                    if waitsUntil == nil {
+                        leaf.report("leaf: shard \(shard) waits for its last attempt to save its work")
+                    }
+                    waitsUntil = waitsUntil ?? loop.now + leaf.handle.job.leafStopWait
+                } else {
+                    let attempt: AttemptID = task.attempt
+                    if try await open() { return try await download() }
+                    guard task.attempt > attempt else { return false }
+                }
+            } catch {
+                guard isWanted else { break }
+                guard error.isTransient || [.conflict, .outcomeUnknown].contains(error.code) else { throw error }
+            }
+            await loop.sleep(CheckpointKeeper.retryPause)
+        }
+        return false
+    }
+
+    private var isWanted: Bool { !isClosed && !task.isDropped && !task.isInterrupted }
+
+    /// Returns false if a later attempt has begun.
+    private func open(problem: String = "") async throws(CoterieError) -> Bool {
+        machine.adopted(as: task.attempt)
+        let answer = CheckpointReport.Answer(
+            try await leaf.handle.result(of: .checkpoint(machine.opening(problem: problem))))
+        if case .failed(let why) = answer { throw CoterieError(.failed, why) }
+        return answer == .accepted
+    }
+
+    private func download() async throws(CoterieError) -> Bool {
+        stored = try await leaf.handle.checkpoint(of: shard).shards.first?.stored.map { ($0, false) }
+        guard let version = stored?.version else { return true }
+        let file: Int32 = try leaf.place.createPartial(permissions: version.permissions)
+        defer { Glibc.close(file) }
+        var saysAt: MonotonicTime = loop.now + JobHandle.quietWait
+        do throws(CoterieError) {
+            try await leaf.handle.read(version, of: shard) { bytes throws(CoterieError) in
+                try requireWanted()
+                guard let code = await loop.blocking({ writeAll(file, bytes) }) else { return }
+                throw writeFailure("cannot restore the checkpoint \(leaf.place.path)", code: code)
+            } onWait: { [self] error throws(CoterieError) in
+                try requireWanted()
+                guard loop.now >= saysAt else { return }
+                saysAt = .distantFuture
+                _ = try await open(problem: "waits for its checkpoint: \(error)")
+            }
+            stored?.isFetched = true
+        } catch {
+            guard error.code == .notFound else { throw error }
+            leaf.place.removePartial()
+            machine.warn("has started over, because no member has its checkpoint any more")
+        }
+        return true
+    }
+
+    /// Also ends the fetches that an earlier failure has left behind.
+    private func requireWanted() throws(CoterieError) {
+        guard isWanted, watch == nil else { throw CoterieError(.conflict, "the checkpoint is no longer wanted") }
+    }
+
+    /// Puts the fetched version into place, and watches for new ones. Call this just before the command starts.
+    /// - Parameter hasOutput: whether the command has written output or returned files.
+    func begin(hasOutput: @escaping () -> Bool) throws(CoterieError) {
+        if stored?.isFetched == true { try leaf.place.installPartial() }
+        self.hasOutput = hasOutput
+        machine.began(from: stored?.version, isRestored: stored?.isFetched == true, now: loop.now)
+        let watch = CheckpointWatch(leaf.place)
+        watch.onWarning = { [unowned self] in if leaf.warnings.insert($0).inserted { machine.warn($0) } }
+        watch.start(now: loop.now)
+        self.watch = watch
+        timer.start(every: CheckpointKeeper.lookInterval) { [weak self] in
+            self?.look()
+            self?.advance()
+        }
+    }
+
+    // MARK: - While it runs
+
+    func hurry() { machine.hurry() }
+
+    private func look(isLast: Bool = false) {
+        guard !hasEnded, let watch else { return }
+        if let file = watch.look(isLast: isLast, now: loop.now) {
+            newest = file
+            machine.renamed()
+        }
+        if newest != nil, hasOutput() {
+            machine.wroteOutput()
+            hasOutput = { false }
+        }
+    }
+
+    private func advance() {
+        guard !isClosed else { return }
+        machine.adopted(as: task.attempt)
+        let step: CheckpointMachine.Step? = machine.nextStep(now: loop.now)
+        guard let step else { return hasEnded && machine.isDone ? close() : () }
+        loop.spawn { [self] in
+            await carryOut(step)
+            advance()
+        }
+    }
+
+    private func carryOut(_ step: CheckpointMachine.Step) async {
+        switch step {
+        case .send(let report):
+            let answer: CheckpointReport.Answer
+            do { answer = .init(try await leaf.handle.result(of: .checkpoint(report))) } catch {
+                answer = .failed(error.message)
+            }
+            if case .failed(let why) = answer {
+                leaf.report("leaf: shard \(shard) cannot store its checkpoint: \(why)")
+            }
+            if machine.answered(answer, now: loop.now) { leaf.onStored(task) }
+        case .upload(let mark):
+            guard let file = newest else { return machine.uploaded(.abandoned, now: loop.now) }
+            let upload = CheckpointUpload(file: file, mark: mark, handle: leaf.handle) { [self] in
+                look()
+                return machine.wantsUpload && file.isIntact
+            }
+            let outcome: CheckpointMachine.Upload = await upload.run()
+            machine.uploaded(outcome, now: loop.now)
+        case .stopCommand: onOutdated()
+        }
+    }
+
+    // MARK: - The end
+
+    /// Call this when the command has ended. Calls back once its last version is stored, or that has failed; perhaps at once.
+    func finish(hasResult: Bool, then: @escaping () -> Void) {
+        guard !isClosed, watch != nil else { return then() }
+        afterEnd.append(then)
+        guard !hasEnded else { return }
+        look(isLast: true)
+        hasEnded = true
+        machine.ended(hasResult: hasResult)
+        advance()
+    }
+
+    /// Stores nothing more.
+    func close() {
+        isClosed = true
+        machine.abandon()
+        timer.close()
+        (watch, newest, hasOutput) = (nil, nil, { false })
+        for then in exchange(&afterEnd, with: []) { then() }
+    }
+}

@@ -1,0 +1,62 @@
+// Writes one version of a checkpoint into the content store, a few blobs at a time.
+import EventLoop
+import Glibc
+import JobFiles
+import Model
+import Protocol
+import ScatterClient
+import ScatterCore
+import ScatterJobs
+
+struct CheckpointUpload {
+    /// How long a refused write is repeated. Nodes need a few seconds to remove what they can do without.
+    private static let writeTime: TimeSpan = .seconds(6)
+
+    let file: CheckpointFile
+    let mark: CheckpointMark
+    let handle: JobHandle
+    let isWanted: () -> Bool
+
+    func run() async -> CheckpointMachine.Upload {
+        var stored = StoredCheckpoint()
+        (stored.bytes, stored.permissions) = (Int(file.status.st_size), Int(file.status.permissions))
+        guard stored.bytes <= StoredCheckpoint.byteLimit else {
+            return .failed("it is larger than \(StoredCheckpoint.byteLimit >> 30) GiB")
+        }
+        var writes: FIFO<LoopFuture<Blob>> = FIFO()
+        do throws(CoterieError) {
+            for (position, offset) in stride(from: 0, to: stored.bytes, by: Blob.usualBytes).enumerated() {
+                let count: Int = min(Blob.usualBytes, stored.bytes - offset)
+                let head: [UInt8] = mark.encoded(forJob: handle.job.key, position: position)
+                let blob: [UInt8] = await handle.loop.blocking { [descriptor = file.descriptor] in
+                    head + (readChunk(descriptor, at: off_t(offset), limit: count) ?? [])
+                }
+                guard isWanted() else { return .abandoned }
+                guard blob.count == head.count + count else { return .failed("its file cannot be read") }
+                writes.append(LoopFuture(on: handle.loop) { () throws(CoterieError) in try await store(blob) })
+                if writes.count >= ShardTransfer.blobsInFlight, let oldest = writes.popFirst() {
+                    stored.blobs.append(try await oldest.value())
+                }
+            }
+            while let write = writes.popFirst() { stored.blobs.append(try await write.value()) }
+        } catch { return isWanted() ? .failed("\(error)") : .abandoned }
+        return isWanted() ? .stored(stored) : .abandoned
+    }
+
+    private func store(_ bytes: [UInt8]) async throws(CoterieError) -> Blob {
+        let request = ContentRequest(.put, bytes: bytes, as: .result)
+        var firstFailure: MonotonicTime?
+        while true {
+            do {
+                if let blob = try await handle.tryToStore(request) { return blob }
+            } catch {
+                let since: MonotonicTime = firstFailure ?? handle.loop.now
+                firstFailure = since
+                guard error.isTransient || error.code == .tooLarge, isWanted(),
+                    handle.loop.now - since < CheckpointUpload.writeTime
+                else { throw error }
+            }
+            await handle.loop.sleep(.milliseconds(200))
+        }
+    }
+}

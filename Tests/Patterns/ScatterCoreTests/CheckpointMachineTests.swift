@@ -1,0 +1,77 @@
+import Model
+import ScatterJobs
+import Testing
+
+@testable import ScatterCore
+
+extension CheckpointMachine {
+    /// Carries out all steps that are due. Returns the reports.
+    fileprivate mutating func run(at seconds: Int, upload: Upload = .stored(StoredCheckpoint())) -> [CheckpointReport] {
+        let now = MonotonicTime.zero + .seconds(1) * seconds
+        var reports: [CheckpointReport] = []
+        while let step = nextStep(now: now) {
+            guard case .send(let report) = step else {
+                uploaded(upload, now: now)
+                continue
+            }
+            reports.append(report)
+            answered(.accepted, now: now)
+        }
+        return reports
+    }
+}
+
+@Suite struct CheckpointMachineTests {
+    private func running() -> CheckpointMachine {
+        var machine = CheckpointMachine(shard: 0, run: 0, attempt: AttemptID(1), pod: "leaf")
+        _ = machine.opening()
+        machine.began(from: nil, now: .zero)
+        return machine
+    }
+
+    @Test func aProgramThatSavesEverySecondIsStoredAtLeastTwiceAMinute() {
+        var machine = running()
+        let times = (0..<7_200).filter {
+            machine.renamed()
+            return machine.run(at: $0).contains { $0.file != nil }
+        }
+        #expect(times.first == 3 && times.count < 300 && zip(times, times.dropFirst()).allSatisfy { $1 - $0 <= 30 })
+    }
+
+    @Test(arguments: [true, false]) func theLastVersionIsStoredOnlyWithoutAResult(hasResult: Bool) {
+        var machine = running()
+        machine.renamed()
+        machine.ended(hasResult: hasResult)
+        #expect(machine.run(at: 0).contains { $0.file != nil } != hasResult && machine.isDone)
+    }
+
+    @Test func aFailedUploadIsReportedAndRepeated() {
+        var machine = running()
+        machine.renamed()
+        #expect(machine.run(at: 3, upload: .failed("no room")).last?.problem.hasSuffix("no room") == true)
+        #expect(machine.run(at: 10).isEmpty)
+        let commit = machine.run(at: 33).last
+        #expect(commit?.file != nil && commit?.problem == "")
+    }
+
+    @Test func lateOutputCountsAgainstTheStoredVersion() {
+        var machine = running()
+        machine.renamed()
+        #expect(machine.run(at: 3).last?.followsOutput == false)
+        machine.wroteOutput()
+        #expect(machine.run(at: 4).map(\.followsOutput) == [true])
+    }
+
+    @Test func aFencedAttemptWaitsForItsAdoptionAndAnOutdatedOneStops() {
+        var machine = running()
+        let now = MonotonicTime.zero + .seconds(3)
+        machine.renamed()
+        _ = machine.nextStep(now: now)
+        machine.answered(.fenced, now: now)
+        #expect(machine.run(at: 100).isEmpty)
+        machine.adopted(as: AttemptID(5))
+        #expect(machine.nextStep(now: now + .seconds(100)) != nil)
+        machine.answered(.outdated, now: now)
+        #expect(machine.nextStep(now: now) == .stopCommand)
+    }
+}
