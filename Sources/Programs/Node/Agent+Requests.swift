@@ -79,6 +79,7 @@ extension Agent {
         case "credential-key": return { self.clients.respond(id, self.credentialKey(order)) }
         case "log-level": return { self.clients.respond(id, self.logLevel(order)) }
         case "handover": return { self.answerHandover(order, id) }
+        case "save-checkpoints": return { self.saveCheckpoints(for: order, id) }
         case "attempts": return { self.clients.respond(id, self.recordAttempts(order)) }
         case "replacement-key": return { self.clients.respond(id, self.replacementKey(order)) }
         case "stop":

@@ -521,12 +521,13 @@ public final class Agent {
             // The Secrets of these pods may need a key that arrived in the same Raft log entries, so update the keys
             // first.
             keys.follow(core.keyRegister)
-            if let pool = scatter.pool { pool.assigned(records) } else { pods.assigned(records) }
+            assign(records)
         case .event(let event): watches.publish(event, now: loop.now)
         case .audit(let fact, let source): audit.note(fact, from: address(of: source))
         case .changed(let topics):
             watches.changed(topics)
             if topics.contains(.scatterRecords) { scatter.earlyStreams.resume { core.scatterJobs[$0] != nil } }
+            if topics.contains(.gathers) { retireLeaves() }
             if topics.contains(.pods) { pods.clusterChanged() }
             if topics.contains(.elections) { pods.electionsChanged() }
             if topics.contains(.credentials) { followAccess() }
@@ -584,6 +585,11 @@ public final class Agent {
         guard stopping == nil else { return }
         stopping = done
         onStopping?()
+        guard !(keepingPods && pods.canOutliveAgent) else { return shutDown(keepingPods: true) }
+        saveCheckpoints(pausingFor: checkpointWait) { [self] in shutDown(keepingPods: keepingPods) }
+    }
+
+    private func shutDown(keepingPods: Bool) {
         pods.shutdown(keepingPods: keepingPods) { [weak self] in
             self?.podsAreGone = true
             self?.finishIfDone()

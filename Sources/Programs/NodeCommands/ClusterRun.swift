@@ -151,6 +151,7 @@ package final class ClusterRun {
         let running: [String] = children.filter { $0.end == nil && $0.isReady }.map(\.node.directory)
         let work: RunningWork = await RunningWork(inDirectories: running, loop: loop)
         work.announce()
+        await work.saveCheckpoints(inDirectories: running, loop: loop)
         for child in children where child.end == nil { child.process?.kill(signal: SIGTERM) }
         let deadline = loop.now + work.agentTimeout
         alarm.start(at: deadline) { [weak self] in self?.wake() }

@@ -332,6 +332,8 @@ package final class PodAgent {
     /// Called when the cluster knows that this node is leaving.
     package func saidGoodbye() { input(.saidGoodbye) }
 
+    package var canOutliveAgent: Bool { options.outlivesAgent }
+    package func hasProcesses(_ key: RunKey) -> Bool { machine.hasProcesses(key) }
     package var hasHandedBack: Bool { machine.hasHandedBack }
     package var hasUnsentReports: Bool { reporter.hasUnsent }
 }

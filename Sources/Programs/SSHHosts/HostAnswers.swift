@@ -284,6 +284,7 @@ extension RunningWork: HostMessage {
     mutating func fields(_ field: inout MessageFields) {
         field("shards", &shards)
         field("waitMilliseconds", &waitMilliseconds)
+        field("hasCheckpoints", &hasCheckpoints)
     }
 }
 

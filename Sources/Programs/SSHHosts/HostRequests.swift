@@ -5,7 +5,7 @@ import Wire
 
 enum HostVerb: String {
     case claim, identify, look, listen, start, awaitMembership, probe, joinToken, logIn, renew, remove, keep, status
-    case settle, work, stop, runningPeers, endOfLog, storeList, reset, recover, awaitPlainNodes
+    case settle, work, saveCheckpoints, stop, runningPeers, endOfLog, storeList, reset, recover, awaitPlainNodes
 }
 
 protocol HostRequest: HostMessage {
@@ -198,6 +198,16 @@ enum Request {
     struct Work: HostRequest {
         typealias Answer = RunningWork
         static let verb: HostVerb = .work
+    }
+
+    /// Stops the node's shards with checkpoints, and answers with the work that is left.
+    struct SaveCheckpoints: HostRequest {
+        typealias Answer = RunningWork
+        static let verb: HostVerb = .saveCheckpoints
+        /// The work of all hosts.
+        var work: RunningWork = RunningWork()
+
+        mutating func fields(_ field: inout MessageFields) { field("work", &work) }
     }
 
     /// Stops the node, so that it also stays stopped after a reboot.

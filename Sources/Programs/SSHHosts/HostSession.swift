@@ -147,6 +147,9 @@ package final class HostSession {
             return try await node.awaitPlainNodes(try Request.AwaitPlainNodes(json: order).nodes, client, loop: loop)
                 .json
         case .work: return await RunningWork(inDirectories: [node.data], loop: loop).json
+        case .saveCheckpoints:
+            try await Request.SaveCheckpoints(json: order).work.saveCheckpoints(inDirectories: [node.data], loop: loop)
+            return await RunningWork(inDirectories: [node.data], loop: loop).json
         case .stop: return try await answer(Request.Stop.self, with: stop)
         }
     }

@@ -38,6 +38,11 @@ package struct HostsDown {
         await ending.each(on: loop) { $0.work = (try? await $0.link.ask(Request.Work())) ?? RunningWork() }
         let work: RunningWork = RunningWork(ending.map(\.work))
         work.announce()
+        if work.hasCheckpoints {
+            await ending.each(on: loop) {
+                _ = try? await $0.link.ask(Request.SaveCheckpoints(work: work), extra: work.wait)
+            }
+        }
         await survey.carryOut(steps)
         survey.hosts.tellFailures()
         let (unlisted, workers): ([String], [String]) = survey.plan.unlisted(deleting: deleting)

@@ -30,8 +30,12 @@ final class ScatterHost {
     var hasSeenJobs: Bool = false
     /// The answer to streams for a job's data while this node cannot follow the log.
     var refusal: CoterieError?
+    /// Until this time the node runs no leaf with checkpoints, because it is about to stop.
+    var leavesPausedUntil: MonotonicTime = .zero
+    var pauseTimer: LoopTimer?
 
     func stop() {
+        pauseTimer?.close()
         earlyStreams.stop()
         files?.stop()
         files = nil
@@ -58,7 +62,8 @@ extension Agent {
                 throw CoterieError(.notAllowed, "only the leaves of a scatter job take slots")
             }
             scatter.slots.update(slots: core.scatterSlots, on: loop)
-            scatter.slots.serve(raw(), job: job, on: loop)
+            scatter.slots.serve(raw(), pod: pod, job: job, on: loop)
+            retireLeaves()
         } else if service == FileCacheService.name {
             try serveFileCache(link, authority)
         } else if service == ContentService.replicas {
@@ -135,7 +140,11 @@ extension Agent {
         }
         scatter.slots.update(
             slots: core.scatterSlots, limits: scatter.slots.hasLeaves ? core.leafLimits : [:], on: loop)
+        retireLeaves()
     }
+
+    /// Call this when a job may have been updated.
+    func retireLeaves() { if scatter.slots.hasLeaves { scatter.slots.retire(core.retiredLeaves, on: loop) } }
 
     /// After the disk has failed, leaves would fail sound shards until their retries are used up. The log cannot tell
     /// this node to stop them any more.
@@ -216,7 +225,7 @@ extension Agent {
         case .query(.members): return .success((["members": []] as JSONValue).utf8)
         case .query(.gathers), .query(.gather), .query(.scatterRevision), .query(.scatterRecord), .query(.pods),
             .query(.pod), .query(.status), .query(.selectedGathers), .query(.ownGathers), .query(.leaf),
-            .query(.attemptHistory):
+            .query(.attemptHistory), .query(.checkpoints):
             return nil
         case .command(let command):
             switch command {

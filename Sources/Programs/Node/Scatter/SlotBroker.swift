@@ -26,11 +26,17 @@ final class SlotBroker {
         grant(now: loop.now)
     }
 
-    func serve(_ stream: SecureStream, job: ScatterJob, on loop: EventLoop) {
+    /// See ``SlotShares/retired``.
+    func retire(_ pods: Set<String>, on loop: EventLoop) {
+        shares.retired = pods
+        if !pods.isEmpty { grant(now: loop.now) }
+    }
+
+    func serve(_ stream: SecureStream, pod: String, job: ScatterJob, on loop: EventLoop) {
         next += 1
         let leaf: UInt64 = next
         streams[leaf] = stream
-        shares.join(leaf, of: job, now: loop.now)
+        shares.join(leaf, pod: pod, of: job, now: loop.now)
         stream.onBytes = { [weak self] bytes in
             for byte in bytes {
                 switch SlotMessage(rawValue: byte) {
