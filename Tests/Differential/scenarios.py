@@ -54,6 +54,7 @@ SCENARIOS = {
         },
     ),
     "fail-fast": Job("echo $COTERIE_SHARD; [ $COTERIE_SHARD = 0 ] || exit 65", "index", 2, options={"failFast": True, "parallel": 1}),
+    "checkpoint": Job("cat state 2>&-; echo $COTERIE_SHARD | tee new; mv new state", "index", 3, options={"checkpoint": "state", "parallel": 1}),
     "stream": Job("[[ 1 ]] && cat", "bytes", 2, LINES, options={"streamLeaf": True, "frames": True, "unordered": True, "shell": "/bin/bash"}),
     "tagged": Job("echo Loading; sed -u 's/ / > /'", "lines", 2, LINES, options={"streamLeaf": True, "tagged": True}),
     "strict": Job(

@@ -52,6 +52,8 @@ extension Integration {
             "GET /v1/gathers/{id}/output": ("", "", ""), "GET /v1/gathers/{id}/results": ("", "", ""),
             "GET /v1/gathers/{id}/shards/{shard}/{part}": ("", "", ""), "GET /v1/gathers/{id}/out": ("", "", ""),
             "GET /v1/gathers/{id}/running": ("", "", ""), "GET /v1/gathers/{id}/failed": ("", "", ""),
+            "GET /v1/gathers/{id}/checkpoints": ("", "", ""), "GET /v1/gathers/{id}/checkpoints/{shard}": ("", "", ""),
+            "POST /v1/gathers/{id}/update": ("", "", #"{"retries": 1}"#),
             "GET /v1/gathers/{id}/logs": ("", "", ""), "GET /v1/gathers/{id}/direct": ("", "", ""),
             "POST /v1/gathers/{id}/direct": ("", "?channel=0&first=0", ""),
             "POST /v1/gathers/{id}/cancel-shards": ("", "", #"{"shards": []}"#),

@@ -70,6 +70,8 @@ package struct RetryRequest {
     /// Instead of `files`: an archive that has been stored for this job.
     package var archive: [Blob] = []
     package var changes: RetryChanges
+    /// See ``ScatterJobCommand/Retry/keepsCheckpoints``.
+    package var keepsCheckpoints: Bool?
     /// Warnings about files that were left out of `files`, but that the user may have meant to ship. In a strict job
     /// they are errors. See ``ProjectTree/doubts``.
     package var doubts: [String] = []
@@ -101,6 +103,14 @@ package struct ScatterSupport {
             + (unenforced.memory && memoryBytes > 0 ? ["--memory"] : [])
         guard !flags.isEmpty, !isStrict else { return nil }
         return "no node can enforce \(flags.joined(separator: " and ")), so shards reserve that much, and may use more"
+    }
+
+    /// The client checks the level, because a node of an older release could not even decode the command.
+    func require(level needed: Int, for feature: String) throws(CoterieError) {
+        guard level < needed else { return }
+        throw CoterieError(
+            .conflict, "\(feature) needs feature level \(needed), and the cluster runs \(level)",
+            hint: "run the newest release on every node, and end a hold with: coterie upgrade finish")
     }
 
     /// Whether nodes accept a stream for a job's data before the job itself exists.
@@ -196,6 +206,9 @@ extension ClusterAPI {
         if let why = ScatterPods.violation(id: id) ?? definition.spec.violation { throw CoterieError(.badInput, why) }
         (definition.rootPod, definition.leafPod) = Expansion.jobPods(
             request.spec, template: request.template, directory: request.directoryIdentity, umask: request.umask)
+        if request.spec.checkpoint != nil {
+            try await scatterSupport(for: request).require(level: FeatureLevel.checkpoints, for: "a checkpoint")
+        }
         definition.client = caller
         definition.skipped = request.skipped
         definition.chain = try await chain(of: request)
@@ -239,14 +252,9 @@ extension ClusterAPI {
         // Any other value of `keep` shows by itself that it was given.
         let keepsDefault: Bool = request.spec.hasExplicitKeep && request.spec.keep == ScatterGatherSpec.absent.keep
         guard keepsDefault || request.spec.intermediate else { return retention }
-        let level: Int = try await scatterSupport(for: request).level
-        guard !request.spec.intermediate || level >= FeatureLevel.wholePipelines else {
-            throw CoterieError(
-                .conflict,
-                "--intermediate needs feature level \(FeatureLevel.wholePipelines), and the cluster runs \(level)",
-                hint: "run the newest release on every node, and end a hold with: coterie upgrade finish")
-        }
-        retention.hasExplicitKeep = keepsDefault && level >= FeatureLevel.clusterRoom
+        let support: ScatterSupport = try await scatterSupport(for: request)
+        if request.spec.intermediate { try support.require(level: FeatureLevel.wholePipelines, for: "--intermediate") }
+        retention.hasExplicitKeep = keepsDefault && support.level >= FeatureLevel.clusterRoom
         return retention
     }
 
@@ -319,7 +327,11 @@ extension ClusterAPI {
     {
         if let why = request.changes.violation { throw CoterieError(.badInput, why) }
         if handle.job.spec.strict, let doubt = request.doubts.first { throw CoterieError(doubt: doubt) }
-        try await requireLevel(for: request.changes)
+        var retry = ScatterJobCommand.Retry()
+        (retry.changes, retry.keepsCheckpoints) = (request.changes, request.keepsCheckpoints)
+        if retry != .absent {
+            try await scatterSupport().require(level: retry.neededLevel, for: "an option of this retry")
+        }
         if request.changes.cpuMilli != nil || request.changes.memoryBytes != nil {
             try await scatterSupport().limitWarning(
                 cpuMilli: request.changes.cpuMilli ?? 0, memoryBytes: request.changes.memoryBytes ?? 0,
@@ -331,11 +343,9 @@ extension ClusterAPI {
         } else if handle.job.state.isTerminal {
             try await handle.checkRetry(replacesFiles: !request.files.isEmpty || !request.archive.isEmpty)
         }
-        var retry = ScatterJobCommand.Retry()
         retry.run = handle.job.run
         retry.leaf = request.leaf
         retry.merge = request.merge
-        retry.changes = request.changes
         try await handle.checkStored { _ in request.archive }
         retry.files = request.archive.isEmpty ? try await handle.store(files: request.files) : request.archive
         let earlier: ScatterJob = handle.job
@@ -347,19 +357,9 @@ extension ClusterAPI {
         }
         try await handle.refresh()
         let isRetried: Bool = handle.job.run > retry.run
-        if isRetried { handle.job.mixedResultsWarning(since: earlier).map(onWarning) }
-        return isRetried
-    }
-
-    /// Refuses changes that need a higher feature level. The client checks this, because a node of an older release
-    /// could not even decode the command.
-    private func requireLevel(for changes: RetryChanges) async throws(CoterieError) {
-        guard changes != .absent, case let level = try await scatterSupport().level, level < changes.neededLevel else {
-            return
+        if isRetried, !handle.job.steering.startsNoShards {
+            handle.job.mixedResultsWarning(since: earlier).map(onWarning)
         }
-        throw CoterieError(
-            .conflict,
-            "an option of this retry needs feature level \(changes.neededLevel), and the cluster runs \(level)",
-            hint: "run the newest release on every node, and end a hold with: coterie upgrade finish")
+        return isRetried
     }
 }

@@ -77,6 +77,13 @@ extension Gather {
         }
     }
 
+    /// Saves the checkpoints of the unfinished shards, and returns the numbers of those shards. That of shard N is written to
+    /// `directory/checkpoint-N`.
+    @discardableResult
+    public func saveCheckpoints(to directory: String) async throws -> [Int] {
+        try await withHandle { handle, _ in try await handle.saveCheckpoints(below: directory).map(\.shard) }
+    }
+
     private func withRoot<Value: Sendable>(_ body: @escaping @Sendable (RootConnection) async throws -> Value)
         async throws -> Value
     {

@@ -101,6 +101,7 @@ public struct Gather: Sendable, Identifiable {
             operations.limitWaiting(of: handle)
             var request = RetryRequest(leaf: leaf, merge: merge, files: tree.files, changes: options.changes)
             request.doubts = tree.doubts
+            request.keepsCheckpoints = options.keepsCheckpoints
             if !handle.job.spec.strict || tree.doubts.isEmpty { tree.warnings.forEach(warn) }
             return try await api.retry(handle, request, onWarning: warn)
         }

@@ -8,7 +8,7 @@ package enum GatherText {
         for gather in gathers {
             let shards = gather["shards"] ?? .null
             table.add(
-                gather.cell("id"), gather.cell("state"), "\(shards.int("successful"))/\(shards.int("total"))",
+                gather.cell("id"), state(of: gather), "\(shards.int("successful"))/\(shards.int("total"))",
                 "\(shards.int("failed") + shards.int("timedOut"))", gather.cell("retried"),
                 age(milliseconds: gather.int("milliseconds")), gather["submittedAt"]?.stringValue ?? "-",
                 stored(gather),
@@ -17,6 +17,9 @@ package enum GatherText {
         return table.text()
     }
 
+    /// The state for people. In JSON a held job is `running`, because programs take any other state for the end.
+    package static func state(of gather: JSONValue) -> String { gather["held"] == true ? "held" : gather.cell("state") }
+
     private static func stored(_ gather: JSONValue) -> String {
         gather["resultsRemoved"] == true ? "removed" : gather["storedBytes"]?.doubleValue.map(UsageText.bytes) ?? "-"
     }
@@ -24,7 +27,7 @@ package enum GatherText {
     package static func line(_ gather: JSONValue) -> String {
         let shards = gather["shards"] ?? .null
         return
-            "\(gather.cell("id"))  \(gather.cell("state"))  \(shards.int("successful")) of \(shards.int("total")) shards, "
+            "\(gather.cell("id"))  \(state(of: gather))  \(shards.int("successful")) of \(shards.int("total")) shards, "
             + "\(shards.int("running")) running, \(shards.int("failed") + shards.int("timedOut")) failed"
             + (gather["waiting"] == nil ? "" : "; waits: \(gather.cell("waiting"))") + "\n"
     }

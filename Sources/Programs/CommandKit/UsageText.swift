@@ -80,7 +80,7 @@ package enum UsageText {
         value == value.rounded() && value > 0 ? fixed(value, digits: 0) : fixed(value, digits: 2)
     }
 
-    static func bytes(_ value: Double) -> String {
+    package static func bytes(_ value: Double) -> String {
         let units: [String] = ["Ki", "Mi", "Gi", "Ti"]
         var scaled: Double = value / 1_024
         var unit: Int = 0

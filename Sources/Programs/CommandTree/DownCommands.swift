@@ -231,6 +231,7 @@ struct DownCommand: ParsableCommand {
         let running = record.runningNodes
         let work: RunningWork = await RunningWork(inDirectories: running.map(\.directory), loop: loop)
         work.announce()
+        await work.saveCheckpoints(inDirectories: running.map(\.directory), loop: loop)
         try NodeProcess.stop(running, with: work)
         try ClusterRegistry.update { (records: inout [ClusterRecord]) throws(CoterieError) in
             ClusterRegistry.forget(record, in: &records)

@@ -17,7 +17,8 @@ package struct GatherGroup: ParsableCommand {
         commandName: "gather", abstract: "Scatter-gather jobs.",
         discussion: "coterie gather list\ncoterie gather wait 4f2a91c07e",
         subcommands: [
-            GatherList.self, GatherShow.self, GatherWatch.self, GatherWait.self, GatherCancel.self, GatherRetry.self,
+            GatherList.self, GatherShow.self, GatherWatch.self, GatherWait.self, GatherCancel.self, GatherUpdate.self,
+            GatherRetry.self,
             GatherAttach.self, GatherResult.self, GatherShards.self, GatherLogs.self, GatherDelete.self,
         ])
 
@@ -163,7 +164,8 @@ package struct GatherWait: ParsableCommand {
             }
             end = await ClusterAPI(client, loop).addingLabels(to: end)
             Invocation.show(end, human: GatherText.line)
-            if !Invocation.options.json { end.list("sourceWarnings").compactMap(\.stringValue).forEach(writeWarning) }
+            let warnings: [JSONValue] = end.list("sourceWarnings") + end.list("checkpointWarnings")
+            if !Invocation.options.json { warnings.compactMap(\.stringValue).forEach(writeWarning) }
             await GatherText.explain(end, ClusterAPI(client, loop))
             let shards = end["shards"] ?? .null
             switch GatherState(rawValue: end.string("state")) {
@@ -194,7 +196,10 @@ package struct GatherCancel: ParsableCommand {
 
     package init() {}
 
-    private static func cancel(_ shards: [Int], of id: String, _ api: ClusterAPI) async throws(CoterieError) {
+    private static func cancel(_ shards: [Int], of id: String, _ client: ClusterClient, _ loop: EventLoop)
+        async throws(CoterieError)
+    {
+        let api = ClusterAPI(client, loop)
         let handle: JobHandle = try await api.storedJob(id)
         let root = RootConnection(api, handle)
         defer {
@@ -205,6 +210,11 @@ package struct GatherCancel: ParsableCommand {
         if !cancelled.isEmpty {
             Invocation.show(["id": .string(id), "cancelled": .array(cancelled.map { JSONValue($0) })]) { _ in
                 cancelled.map { "shard \($0) of \(id) is cancelled\n" }.joined()
+            }
+            if !Invocation.options.json,
+                let advice = (try? await client.query(.gather(id))).flatMap(GatherReport.withoutCancelled)
+            {
+                writeError("coterie: " + advice)
             }
         }
         guard let other = Set(shards).subtracting(cancelled).min() else { return }
@@ -217,7 +227,7 @@ package struct GatherCancel: ParsableCommand {
         let id = id
         let shards = shard
         try Invocation.withClientAndLoop { client, loop in
-            guard shards.isEmpty else { return try await GatherCancel.cancel(shards, of: id, ClusterAPI(client, loop)) }
+            guard shards.isEmpty else { return try await GatherCancel.cancel(shards, of: id, client, loop) }
             _ = try await client.schedule(.cancelGather(id: id))
             Invocation.show(["id": .string(id), "state": "cancelled"]) { _ in "\(id) is cancelled\n" }
         }
@@ -241,5 +251,6 @@ extension GatherText {
         for text in GatherReport.failures(failures, id: id, details: details, isEach: isEach) {
             writeError("coterie: \(text)")
         }
+        if let advice = GatherReport.withoutCancelled(gather) { writeError("coterie: " + advice) }
     }
 }

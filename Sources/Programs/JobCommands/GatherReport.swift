@@ -160,6 +160,12 @@ enum GatherReport {
         return "gather \(id) is cancelled: \(progress.successful) of \(progress.total) shards were done\(rest)"
     }
 
+    /// How to get the result and the later stages from the other shards; nil if no cancelled shard is in the way.
+    static func withoutCancelled(_ gather: JSONValue) -> String? {
+        let commands: [String] = gather.list("withoutCancelledShards").compactMap(\.stringValue)
+        return commands.isEmpty ? nil : "to go on without the cancelled shards: " + commands.joined(separator: "; ")
+    }
+
     static func waiting(_ blockers: [WaitReason], id: String) -> String {
         let isForNode = blockers.contains { $0.cause == .noNodeFits }
         return "gather \(id) waits\(isForNode ? " for a node" : ""): \(blockers.map(\.text).joined(separator: "; "))"

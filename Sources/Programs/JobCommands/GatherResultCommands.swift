@@ -42,6 +42,11 @@ package struct GatherRetry: ParsableCommand {
     @Option(parsing: .unconditional, help: ArgumentHelp("Another command for all results.", valueName: "command"))
     var merge: String?
     @OptionGroup var settings: RetryFlags
+    @Option(
+        help: ArgumentHelp(
+            "Whether shards continue from their checkpoints. A retry that changes what they run must say so.",
+            valueName: "choice"))
+    var checkpoints: CheckpointChoice?
     @OptionGroup var shipped: ShippedFileFlags
     @OptionGroup var output: ResultFlags
     @Flag(help: "Return at once; prints the job's id.") var detach = false
@@ -69,8 +74,11 @@ package struct GatherRetry: ParsableCommand {
             }
             var request = RetryRequest(leaf: command.leaf, merge: command.merge, files: tree.files, changes: changes)
             request.doubts = tree.doubts
+            request.keepsCheckpoints = command.checkpoints.map { $0 == .keep }
             if try await !api.retry(handle, request, onWarning: writeWarning) {
                 writeError("coterie: gather \(handle.id) has succeeded, so nothing runs again")
+            } else if handle.job.steering.startsNoShards {
+                writeError("coterie: enough shards of gather \(handle.id) have succeeded, so none runs again")
             }
             guard !command.detach else {
                 handle.job.sourceWarnings().forEach(writeWarning)
@@ -123,12 +131,17 @@ package struct GatherResult: ParsableCommand {
     @Flag(
         help: "With --out: fetch the files of each failed shard's last attempt into failed-N, instead of the results.")
     var failed = false
+    @Flag(help: "With --out: fetch the checkpoint of each unfinished shard into checkpoint-N, instead of the results.")
+    var checkpoints: Bool = false
     @OptionGroup var output: ResultFlags
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     package init() {}
 
     package func validate() throws {
+        if checkpoints, output.out == nil || failed || unmerged || output.summary != nil || output.propagate {
+            throw ValidationError("--checkpoints needs --out, and goes only with --shard")
+        }
         guard failed else { return }
         guard output.out != nil else {
             throw ValidationError("--failed needs --out; for the output of failed shards: coterie gather logs \(id)")
@@ -153,6 +166,7 @@ package struct GatherResult: ParsableCommand {
         }
         defer { handle.close() }
         if failed, let directory = output.out { return try await saveFailedFiles(of: handle, below: directory) }
+        if checkpoints, let directory = output.out { return try await saveCheckpoints(of: handle, below: directory) }
         var display = try JobDisplay(output, client: client, loop: loop)
         (display.acknowledgesParts, display.follows) = (false, !partial && shard == nil)
         display.isUnmerged = unmerged || partial && !handle.job.state.isTerminal
@@ -165,6 +179,7 @@ package struct GatherResult: ParsableCommand {
         try await printer.showNotes(of: result)
         try await result.read(.output, printer.write)
         try await printer.flush()
+        if let warning = result.head.warning { writeWarning("\(result.head.name): \(warning)") }
         guard result.head.state == .done else {
             throw CoterieError(
                 .failed, result.head.failure.summary(label: result.head.label),
@@ -181,7 +196,23 @@ package struct GatherResult: ParsableCommand {
                 shard.map { "shard \($0) of gather \(id) has not failed, or has left no files" }
                     ?? "no failed shard of gather \(id) has left files", hint: "only files in $COTERIE_OUT are kept")
         }
-        let folders: [String] = saved.map(\.folder)
+        GatherResult.show(folders: saved.map(\.folder))
+    }
+
+    private func saveCheckpoints(of handle: JobHandle, below directory: String) async throws(CoterieError) {
+        let saved = try await handle.saveCheckpoints(below: directory, shard: shard)
+        guard !saved.isEmpty else {
+            throw CoterieError(
+                .notFound,
+                shard.map { "shard \($0) of gather \(id) has no checkpoint" }
+                    ?? "no shard of gather \(id) has a checkpoint",
+                hint: handle.job.spec.checkpoint == nil
+                    ? "submit the job with --checkpoint" : "a shard that succeeds loses it")
+        }
+        GatherResult.show(folders: saved.map(\.folder))
+    }
+
+    private static func show(folders: [String]) {
         Invocation.show(["folders": .array(folders.map { .string($0) })]) { _ in folders.map { $0 + "\n" }.joined() }
     }
 
@@ -218,19 +249,27 @@ package struct GatherShards: ParsableCommand {
         if failed, running { throw ValidationError("--failed does not go with --running") }
     }
 
-    private static func showRunning(_ root: RootConnection) async throws(CoterieError) {
+    /// - Parameter checkpoints: nil for a job without them.
+    private static func showRunning(_ root: RootConnection, _ checkpoints: CheckpointList?) async throws(CoterieError) {
         defer { root.close() }
         let running: [ShardActivity] = try await root.running()
-        var table = Table("SHARD", "STATE", "NODE", "ATTEMPT", "TIME", "INPUT")
+        var table = Table(
+            ["SHARD", "STATE", "NODE", "ATTEMPT", "TIME"] + (checkpoints == nil ? [] : CheckpointList.titles) + [
+                "INPUT"
+            ])
+        let entries: [Int: ShardCheckpoint] = Dictionary((checkpoints?.shards ?? []).map { ($0.shard, $0) }) { $1 }
         for attempt in running {
             // The running time is 0 if the attempt's leaf has not answered, so show it as unknown. The shard is then
             // only presumed to be running.
             let isKnown: Bool = attempt.milliseconds > 0
+            let time: String = isKnown ? age(milliseconds: Int64(attempt.milliseconds)) : "-"
             table.add(
-                "\(attempt.shard)", "running", attempt.node, "\(attempt.attempt)",
-                isKnown ? age(milliseconds: Int64(attempt.milliseconds)) : "-", attempt.label)
+                ["\(attempt.shard)", "running", attempt.node, "\(attempt.attempt)", time]
+                    + (checkpoints?.cells(of: entries[attempt.shard]) ?? []) + [attempt.label])
         }
-        Invocation.show(["shards": .array(running.map(\.document))]) { _ in table.text() }
+        var members: JSONMembers = .pairs(["shards": .array(running.map(\.document))])
+        members.value("checkpoints", checkpoints.map { .array($0.documents) })
+        Invocation.show(.object(members)) { _ in table.text() }
     }
 
     package func run() throws {
@@ -241,7 +280,11 @@ package struct GatherShards: ParsableCommand {
             let api = ClusterAPI(client, loop)
             let handle = try await api.storedJob(id)
             defer { handle.close() }
-            if running { return try await GatherShards.showRunning(RootConnection(api, handle)) }
+            let checkpoints: CheckpointList? = handle.job.spec.checkpoint == nil ? nil : try await handle.checkpoints()
+
+            if running, !Invocation.options.json { handle.job.checkpoints.warnings.forEach(writeWarning) }
+            if handle.job.isHeld { writeError("coterie: " + GatherReport.waiting(handle.job.waits, id: id)) }
+            if running { return try await GatherShards.showRunning(RootConnection(api, handle), checkpoints) }
             let reader = ResultReader(handle, follows: false, onlyNotes: failed)
             var heads: [ShardResult] = []
             while let head = try await reader.next()?.head { if !failed || head.state != .done { heads.append(head) } }
@@ -253,10 +296,12 @@ package struct GatherShards: ParsableCommand {
             guard !Invocation.options.json else {
                 var members: JSONMembers = .pairs(["shards": .array(heads.map(\.document))])
                 if !history.ended.isEmpty { members.value("history", history.document) }
+                members.value("checkpoints", checkpoints.map { .array($0.documents) })
                 return Invocation.print(.object(members))
             }
             writeOut(GatherShards.table(heads))
             GatherShards.show(history, of: failed ? Set(heads.map(\.shard)) : nil)
+            checkpoints?.show(only: failed ? Set(heads.map(\.shard)) : nil)
         }
     }
 

@@ -53,6 +53,8 @@ final class JobRun {
     private let line = ProgressLine()
     private let printer: ResultPrinter
     private var isEnding = false
+    /// The warnings about checkpoints that were shown while the job ran.
+    private var shownWarnings: Set<String> = []
     private lazy var restarts: RestartNotices = RestartNotices(display.client, loop: loop) { [weak self] in
         self?.say($0)
     }
@@ -159,10 +161,13 @@ final class JobRun {
         // submission. Also leave it out for `--here` jobs, which use the host's files.
         let needsBash: Bool = job.spec.foreignConstruct(in: job.spec.leaf) != nil
         func applies(_ text: String) -> Bool { !needsBash && job.spec.here == nil || text != GatherReport.shippingHint }
-        printer.warnings(job).filter(applies).forEach(writeWarning)
+        printer.warnings(job).filter { applies($0) && !shownWarnings.contains($0) }.forEach(writeWarning)
         let report: [String] = GatherReport.end(
             end, id: job.id, details: details, setupOutput: job.end.setupOutput, isEach: job.chain.isEach)
         (report + printer.hints(job)).filter(applies).forEach(say)
+        if job.state == .failed, job.awaitsSources || job.failures.contains(where: { $0.cause == .cancelled }) {
+            (try? await display.client.query(.gather(job.id))).flatMap(GatherReport.withoutCancelled).map(say)
+        }
         if job.state == .failed, job.isSubmitted, job.end.failure?.cause != .sourceUnusable {
             await adviseOnRetry(handle)
         }
@@ -251,6 +256,17 @@ final class JobRun {
 
     // MARK: - Progress
 
+    /// A problem that lasts is shown once, although its figures change.
+    private func show(checkpointWarnings warnings: [String]) {
+        func subject(_ text: String) -> Substring { text.prefix { $0 != ":" } }
+        let known: Set<Substring> = Set(shownWarnings.map(subject))
+        for warning in warnings where !known.contains(subject(warning)) {
+            line.clear()
+            writeWarning(warning)
+        }
+        shownWarnings = Set(warnings)
+    }
+
     private func showProgress(_ handle: JobHandle, _ notices: WaitNotices) async {
         let began = loop.now
         var (rate, rates): (WorkRate, [String: WorkRate]) = (WorkRate(now: began), [:])
@@ -263,13 +279,16 @@ final class JobRun {
             let job = handle.job
             turns += 1
             await restarts.report(job.history.restarts, of: job.id)
+            show(checkpointWarnings: job.checkpoints.warnings)
             if line.isShown {
                 rate.add(done: UInt64(job.settledCount), now: loop.now)
                 for share in job.status.nodes {
                     rates[share.node, default: WorkRate(now: began)].add(done: UInt64(share.done), now: loop.now)
                 }
-                let text = GatherReport.progress(
-                    job.progress(now: handle.logTime), rate: rate, knowsTotal: job.inputEnded)
+                let text =
+                    GatherReport.progress(
+                        job.progress(now: handle.logTime), rate: rate, knowsTotal: job.inputEnded)
+                    + (job.isHeld ? ", held" : "")
                 var stages: [String] = pipeline.documents.dropLast(job.awaitsSources ? 0 : 1).map(PipelineReport.line)
                 if !job.awaitsSources { stages.append(stages.isEmpty ? text : "\(job.id)  \(text)") }
                 let lines: [String] =
@@ -280,7 +299,7 @@ final class JobRun {
             }
             // Start with the reasons for waiting that the job's record has. The record does not say why pods have no
             // node, so that reason comes from an occasional query for the job's document.
-            var blockers: [WaitReason] = job.status.waits
+            var blockers: [WaitReason] = job.waits
             let lacksLeaves: Bool = !job.spec.sharesSlots && job.status.running < job.spec.parallel
             if blockers.isEmpty, job.status.running == 0 || lacksLeaves {
                 guard turns % (job.status.running == 0 ? 4 : 20) == 0,

@@ -47,7 +47,9 @@ struct PipelineReport {
         documents.compactMap { document in
             let id: String = document.string("id")
             let waits: [WaitReason] = [WaitReason](inGather: document).filter { $0.cause != .sourceRunning }
-            if let notice = slotNotice(of: id, GatherProgress(document: document), now: now) { return notice }
+            if document["cap"] == nil, let notice = slotNotice(of: id, GatherProgress(document: document), now: now) {
+                return notice
+            }
             let topic: String = waits.map {
                 $0.cause == .noRoom ? ScatterJobMachine.advisedDeletion(in: $0.text) : $0.text
             }.joined()

@@ -53,7 +53,7 @@ export function outcome({ shards: { total, successful, failed, timedOut } }) {
 /** The jobs whose results this one waits for. */
 export const awaited = gather => (gather.waitingCauses?.includes('sourceRunning') ? [...new Set((gather.sources ?? []).filter(source => source.state === 'running').map(source => source.id))] : []);
 
-const progress = gather => (awaited(gather).length ? `waits for ${list(awaited(gather))}` : `${gather.state}: ${outcome(gather)}`);
+const progress = gather => (awaited(gather).length ? `waits for ${list(awaited(gather))}` : `${gather.held ? 'held' : gather.state}: ${outcome(gather)}`);
 
 export function gatherDetails(name, timeline) {
   const facts = h('div');
@@ -84,7 +84,7 @@ export function gatherDetails(name, timeline) {
           ...(gather.sources ?? []).map(source => [`${source.use} from`, source.state === 'deleted' ? `${source.id} (deleted)` : link('gathers', source.id)]),
           ...(gather.consumers ?? []).map(id => ['used by', link('gathers', id)]),
           gather.cacheDifference && ['not reused', gather.cacheDifference]].filter(Boolean).map(([term, text]) => [h('dt', null, term), h('dd', null, text)])),
-        [...gather.waiting ?? [], ...gather.sourceWarnings ?? []].map(reason => h('p', { class: 'watch' }, reason)),
+        [...gather.waiting ?? [], ...gather.sourceWarnings ?? [], ...gather.checkpointWarnings ?? []].map(reason => h('p', { class: 'watch' }, reason)),
         gather.failures.map(failure => [h('p', { class: 'bad' }, [[failure.shard != null && nameOf(failure.shard), failure.node && `on ${failure.node}`].filter(Boolean).join(' '), failure.error].filter(Boolean).join(': ')), failure.stderr && h('pre', null, failure.stderr)]),
       ];
     });
@@ -97,7 +97,7 @@ const stored = gather => (gather.resultsRemoved ? ', results removed' : gather.s
 /** The list of jobs beside the large timeline. */
 export function drawGathers(element) {
   const gathers = (known.gathers?.gathers ?? []).slice(-60).reverse();
-  redraw(element, gathers.map(gather => [gather.id, gather.state, gather.shards, gather.retried, gather.hedged, awaited(gather), stored(gather)]), () => (gathers.length ? gathers.map(gather => h('a', { class: `card ${{ running: 'watch', succeeded: 'good', cancelled: 'done' }[gather.state] ?? 'bad'}`, href: `#/gathers/${encodeURIComponent(gather.id)}` },
+  redraw(element, gathers.map(gather => [gather.id, gather.state, gather.held, gather.shards, gather.retried, gather.hedged, awaited(gather), stored(gather)]), () => (gathers.length ? gathers.map(gather => h('a', { class: `card ${{ running: 'watch', succeeded: 'good', cancelled: 'done' }[gather.state] ?? 'bad'}`, href: `#/gathers/${encodeURIComponent(gather.id)}` },
     h('b', null, gather.id), h('span', null, `${progress(gather)}${gather.retried ? `, ${count(gather.retried)} retried` : ''}${gather.hedged ? `, ${count(gather.hedged)} copied` : ''}${stored(gather)}`), h('code', null, gather.leaf)))
     : h('p', { class: 'empty' }, 'No job yet. Begin one: ', h('code', null, "seq 1000 | coterie scatter --leaf 'sleep 0.1; wc -l' --lines 10"))));
 }

@@ -167,7 +167,7 @@ struct TopStatistics {
                 .init(
                     name: id,
                     cells: [
-                        .words(id), .state(gather.string("state")),
+                        .words(id), .state(GatherText.state(of: gather)),
                         TopCell(text: "\(Int(done))/\(Int(total))", value: done),
                         .words(bar(total > 0 ? done / total : 0)),
                         .words(isRunning ? rate.text ?? "-" : "-"),

@@ -1,4 +1,4 @@
-// The operations that retry a scatter job. The request fields for what a retry changes are in
+// The operations that retry and update a scatter job. The request fields for what they change are in
 // Generated/RetryFields.swift, which codegen writes.
 import API
 import Model
@@ -17,10 +17,22 @@ extension Operation {
         method: "POST", path: "/v1/gathers/{id}/retry", summary: "Run the shards that have no result",
         body: .json(
             .object(
-                [.optional("leaf", .string), .optional("merge", .string), .optional("archive", .string)]
+                [
+                    .optional("leaf", .string), .optional("merge", .string), .optional("archive", .string),
+                    .optional("checkpoints", .choice(["keep", "drop"])),
+                ]
                     + RetryChanges.fields)),
         response: .json(.job)
     ) { try await $0.retry() }
+
+    static let update: Operation = Operation(
+        method: "POST", path: "/v1/gathers/{id}/update", summary: "Change a running job without ending a shard",
+        body: .json(.object([capField] + RetryChanges.updateFields)), response: .json(.job)
+    ) { try await $0.update() }
+
+    private static let capField: Field = Field(
+        name: "parallel", schema: .nullable(.range(0, ScatterGatherSpec.parallelLimit)), isRequired: false,
+        text: "The most shards at a time. 0 holds the job, and null removes the cap.")
 }
 
 extension Call {
@@ -43,8 +55,21 @@ extension Call {
             }
             request.archive = blobs
         }
+        request.keepsCheckpoints = body.string("checkpoints").map { $0 == "keep" }
+        return try await document { handle, warn in _ = try await api.retry(handle, request, onWarning: warn) }
+    }
+
+    fileprivate func update() async throws -> JSONValue {
+        var update = JobUpdate()
+        update.changes = RetryChanges(body: body)
+        (update.cap, update.removesCap) = (body["parallel"]?.intValue.map { Int($0) }, body["parallel"]?.isNull == true)
+        return try await document { handle, warn in try await api.update(handle, update, onWarning: warn) }
+    }
+
+    /// The job's document after a change, with the warnings about that.
+    private func document(after change: (JobHandle, (String) -> Void) async throws -> Void) async throws -> JSONValue {
         var warnings: [JSONValue] = []
-        _ = try await withJob { try await api.retry($0, request) { warnings.append(.string($0)) } }
+        try await withJob { try await change($0) { warnings.append(.string($0)) } }
         let document: JSONValue = try await jobDocument(name)
         guard !warnings.isEmpty else { return document }
         return document.adding("warnings", .array(warnings))
