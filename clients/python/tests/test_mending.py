@@ -54,3 +54,34 @@ def test_all_other_files_arrive_if_two_shards_write_one_name(cluster: coterie.Cl
     with pytest.raises(coterie.CoterieError, match="shard 0 and shard 1 both wrote .*, and 1 more"):
         job.save_files(tmp_path)
     assert {path.name: path.read_text() for path in tmp_path.iterdir()} == {"0": "0\n", "1": "1\n", "2": "2\n", "run.log": "0\n"}
+
+
+def test_checkpoints_are_listed_saved_and_kept(cluster: coterie.Cluster, tmp_path: Path) -> None:
+    command = "[ $1 = a ] && exit; printf 'half\\377' > run/new; mv run/new run/state; exit 65"
+    job = cluster.submit(command, args=["a", "b"], checkpoint="run/state")
+    with pytest.raises(coterie.JobFailed):
+        job.result()
+    assert [(checkpoint.shard, checkpoint.size) for checkpoint in job.checkpoints()] == [(1, 5)]
+    assert job.save_checkpoints(tmp_path) == [1]
+    assert (tmp_path / "checkpoint-1/run/state").read_bytes() == b"half\xff"
+    with pytest.raises(coterie.CoterieError, match="checkpoint"):
+        job.retry("head -c 4 run/state")
+    with pytest.warns(coterie.JobWarning, match="1 of 2 shards keep the results"):
+        job.retry("head -c 4 run/state", checkpoints="keep")
+    assert job.result() == "half"
+    assert job.checkpoints() == []
+
+
+def test_a_running_job_is_held_and_concluded_without_a_shard(cluster: coterie.Cluster) -> None:
+    job = cluster.submit("[ $1 = a ] || sleep 600; echo $1", args=["a", "b"], merge="tr a A")
+    until(lambda: job.status()["shards"]["successful"] == 1 and [shard.shard for shard in job.running()] == [1])
+    job.update(parallel=0, retries=7)
+    assert (job.status()["held"], job.status()["options"]["retries"]) == (True, "7")
+    job.update(parallel="all")
+    assert "held" not in job.status()
+    job.cancel_shards([1])
+    with pytest.raises(coterie.JobFailed):
+        job.result()
+    job.retry(min_success=0.5)
+    with pytest.warns(coterie.JobWarning):
+        assert job.result() == "A\n"

@@ -7,7 +7,7 @@ with coterie.Executor() as pool:
 from ._cluster import Cluster, connect
 from ._errors import CoterieError, JobFailed, JobWarning, LeaseLost, RemoteError, VersionWarning, WorkerCrashed
 from ._executor import Executor
-from ._job_logs import LogChunk, PastAttempt, RunningShard
+from ._job_logs import Checkpoint, LogChunk, PastAttempt, RunningShard
 from ._jobs._job import Job
 from ._locks import Lock
 from ._pool import Pool
@@ -18,6 +18,7 @@ from ._state import _observed
 __version__ = "0.7.0"
 
 __all__ = [
+    "Checkpoint",
     "Cluster",
     "CoterieError",
     "Executor",

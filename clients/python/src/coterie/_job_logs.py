@@ -37,6 +37,17 @@ class PastAttempt:
 
 
 @dataclass(frozen=True)
+class Checkpoint:
+    """The stored checkpoint of an unfinished shard. `size` and `age`, in bytes and seconds, are None if it has only a problem."""
+
+    shard: int
+    size: int | None
+    age: float | None
+    #: What keeps the shard from storing or restoring at present, if anything does.
+    problem: str
+
+
+@dataclass(frozen=True)
 class LogChunk:
     """A piece of a stream, which need not end with a line. The stream `failure` says why the shard or the job failed."""
 

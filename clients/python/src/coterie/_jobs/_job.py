@@ -16,7 +16,7 @@ from .._errors import CoterieError, JobFailed, JobWarning, log, shard_name
 from .._files._archive import StrPath, pack, project_tree
 from .._files._doubts import doubt_error, strictly
 from .._files._output import OutputFolder
-from .._job_logs import LogChunk, PastAttempt, RunningShard
+from .._job_logs import Checkpoint, LogChunk, PastAttempt, RunningShard
 from .._results import ShardResult, unpack
 from . import _map_results
 from ._keywords import FIELDS, RETRY_FIELDS, Retrier
@@ -205,7 +205,8 @@ class Job(Retrier):
         if (missing := stream.end["shards"]["successful"] - done) > 0:
             raise CoterieError("notFound", f"{missing} results of job {self.id} are lost", "submit the job again")
         self._warn_if_partial(stream.end, stacklevel=4)
-        for warning in filter(None, [*stream.end.get("sourceWarnings", []), stopped_attempts(stream.end), unfit_nodes(stream.end)]):
+        listed = [*stream.end.get("sourceWarnings", []), *stream.end.get("checkpointWarnings", [])]
+        for warning in filter(None, [*listed, stopped_attempts(stream.end), unfit_nodes(stream.end)]):
             warnings.warn(f"job {self.id}: {warning}", JobWarning, stacklevel=3)
         self._has_read_shards = True
         return stream.end
@@ -283,12 +284,45 @@ class Job(Retrier):
                 saved.append(shard)
         return saved
 
+    def checkpoints(self) -> list[Checkpoint]:
+        """The checkpoints of the unfinished shards, and the problems of those that cannot store or restore one."""
+        items = self._transport.patient().call("GET", f"{self._path}/checkpoints")["checkpoints"]
+        return [
+            Checkpoint(item["shard"], item["bytes"], None if item["bytes"] is None else item["ageMilliseconds"] / 1000, item["problem"])
+            for item in items
+        ]
+
+    def save_checkpoints(self, directory: StrPath) -> list[int]:
+        """Writes the checkpoint of each unfinished shard into `directory/checkpoint-N`, and returns those shards."""
+        saved = []
+        for shard in (checkpoint.shard for checkpoint in self.checkpoints() if checkpoint.size is not None):
+            try:
+                archive = self._transport.patient().download(f"{self._path}/checkpoints/{shard}")[0]
+            except CoterieError as error:
+                # The shard may have succeeded meanwhile.
+                if error.code != "notFound" or any(other.shard == shard for other in self.checkpoints()):
+                    raise
+                continue
+            OutputFolder(Path(directory, f"checkpoint-{shard}")).install(archive, f"shard {shard}")
+            saved.append(shard)
+        return saved
+
+    def _update(self, parallel: int | str | None, changes: dict[str, Any]) -> None:
+        cap = {} if parallel is None else {"parallel": None if parallel == "all" else parallel}
+        for warning in self._transport.call("POST", f"{self._path}/update", _changed_fields(changes) | cap, once=True).get("warnings", []):
+            warnings.warn(f"job {self.id}: {warning}", JobWarning, stacklevel=3)
+
     def _retry(
-        self, command: str | None, merge: str | None, workdir: StrPath | None, files: Iterable[StrPath], changes: dict[str, Any]
+        self,
+        command: str | None,
+        merge: str | None,
+        workdir: StrPath | None,
+        files: Iterable[StrPath],
+        checkpoints: str | None,
+        changes: dict[str, Any],
     ) -> None:
-        given = ((RETRY_FIELDS[keyword], value) for keyword, value in changes.items() if value is not None)
-        body = {name: convert(value) for (name, convert), value in given}
-        body |= {name: value for name, value in {"leaf": command or None, "merge": merge}.items() if value is not None}
+        named = {"leaf": command or None, "merge": merge, "checkpoints": checkpoints}
+        body = _changed_fields(changes) | {name: value for name, value in named.items() if value is not None}
         with strictly(bool(workdir or files) and _is_strict(self.status())):
             tree = project_tree(workdir, files)
         if tree:
@@ -302,6 +336,11 @@ class Job(Retrier):
     def delete(self) -> list[str]:
         """Removes a job that has ended, with its results. Returns the ids of the jobs for which those are kept."""
         return list(self._transport.call("DELETE", self._path, once=True).get("keptFor", []))
+
+
+def _changed_fields(changes: dict[str, Any]) -> dict[str, object]:
+    given = ((RETRY_FIELDS[keyword], value) for keyword, value in changes.items() if value is not None)
+    return {name: convert(value) for (name, convert), value in given}
 
 
 def _is_strict(status: dict[str, Any]) -> bool:

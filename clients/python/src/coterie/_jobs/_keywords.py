@@ -34,6 +34,7 @@ FIELDS: dict[str, tuple[str, Callable[[Any], object]]] = {
     "shard_timeout": ("shardTimeout", lambda value: duration(value)),
     "deadline": ("deadline", lambda value: duration(value)),
     "retries": ("retries", lambda value: value),
+    "checkpoint": ("checkpoint", lambda value: value),
     "fail_fast": ("failFast", lambda value: value or None),
     "hedge": ("hedge", lambda value: value if isinstance(value, str) else duration(value)),
     "ok_exit": ("okExit", lambda value: list(value)),
@@ -98,6 +99,7 @@ class Submitter(abc.ABC):
         shard_timeout: float | None = None,
         deadline: float | None = None,
         retries: int | None = None,
+        checkpoint: str | None = None,
         fail_fast: bool = False,
         hedge: float | Literal["auto", "off"] | None = None,
         ok_exit: Sequence[int] | None = None,
@@ -160,6 +162,8 @@ class Submitter(abc.ABC):
         shard_timeout: Longest time of one attempt.
         deadline: Longest time of the whole; the result is partial then.
         retries: Attempts after the first (default 3).
+        checkpoint: A file in the shard's directory. Its newest version that was renamed into place is put back for the next
+            attempt.
         fail_fast: Stop the job when a shard has failed for good; finished shards are kept.
         hedge: When a slow shard is started a second time: auto, off or a duration (default off).
         ok_exit: Exit codes of the leaf that count as success besides 0.
@@ -218,6 +222,7 @@ class Submitter(abc.ABC):
             "shard_timeout": shard_timeout,
             "deadline": deadline,
             "retries": retries,
+            "checkpoint": checkpoint,
             "fail_fast": fail_fast,
             "hedge": hedge,
             "ok_exit": ok_exit,
@@ -269,7 +274,7 @@ class Submitter(abc.ABC):
     def _submit(self, command: str, options: dict[str, Any]) -> Job: ...
 
 
-#: The same as `FIELDS`, for the request that retries a job.
+#: The same as `FIELDS`, for the requests that retry and update a job.
 RETRY_FIELDS: dict[str, tuple[str, Callable[[Any], object]]] = {
     "memory": ("memoryBytes", lambda value: value if value else None),
     "cpus": ("cpuMilli", lambda value: round(value * 1000) if value else None),
@@ -282,6 +287,7 @@ RETRY_FIELDS: dict[str, tuple[str, Callable[[Any], object]]] = {
     "fail_fast": ("failFast", lambda value: value),
     "on": ("nodeSelector", lambda value: dict(value)),
     "copy_files": ("copyFiles", lambda value: value),
+    "min_success": ("minSuccess", lambda value: value),
 }
 
 
@@ -304,6 +310,8 @@ class Retrier(abc.ABC):
         fail_fast: bool | None = None,
         on: Mapping[str, str] | None = None,
         copy_files: bool | None = None,
+        min_success: float | None = None,
+        checkpoints: Literal["keep", "drop"] | None = None,
     ) -> None:
         """Runs the shards that have no result again, optionally with a corrected command or other settings.
 
@@ -320,8 +328,10 @@ class Retrier(abc.ABC):
         fail_fast: Whether to stop at the first shard that fails for good.
         on: Tags that the leaves' nodes must have, instead of those of the job.
         copy_files: Whether each leaf gets a plain copy of the shipped files, however large.
+        min_success: The share of shards that must succeed, 0 to 1. If enough have, no shard runs.
+        checkpoints: Whether shards continue from their checkpoints. A retry that changes what they run must say so.
         """
-        self._retry(command, merge, workdir, files, {
+        self._retry(command, merge, workdir, files, checkpoints, {
             "memory": memory,
             "cpus": cpus,
             "gpus": gpus,
@@ -333,9 +343,38 @@ class Retrier(abc.ABC):
             "fail_fast": fail_fast,
             "on": on,
             "copy_files": copy_files,
+            "min_success": min_success,
+        })
+
+    def update(
+        self,
+        *,
+        parallel: int | Literal["all"] | None = None,
+        memory: int | None = None,
+        retries: int | None = None,
+        shard_timeout: float | None = None,
+        min_success: float | None = None,
+    ) -> None:
+        """Changes a running job without ending a shard.
+
+        parallel: The most shards that run at once. 0 holds the job, and "all" removes the cap.
+        memory: Memory that the leaves of later attempts reserve, and may use; 0 for no limit.
+        retries: Attempts after the first.
+        shard_timeout: Longest time of one attempt, which for running ones can only rise; 0 for no limit.
+        min_success: The share of shards that must succeed, 0 to 1.
+        """
+        self._update(parallel, {
+            "memory": memory,
+            "retries": retries,
+            "shard_timeout": shard_timeout,
+            "min_success": min_success,
         })
 
     @abc.abstractmethod
     def _retry(
-        self, command: str | None, merge: str | None, workdir: StrPath | None, files: Iterable[StrPath], changes: dict[str, Any]
+        self, command: str | None, merge: str | None, workdir: StrPath | None, files: Iterable[StrPath], checkpoints: str | None,
+        changes: dict[str, Any],
     ) -> None: ...
+
+    @abc.abstractmethod
+    def _update(self, parallel: int | str | None, changes: dict[str, Any]) -> None: ...

@@ -34,6 +34,8 @@ class WorkerOptions(TypedDict, total=False):
 
 
 def check(options: WorkerOptions, returns_files: bool) -> None:
+    if "checkpoint" in options:
+        raise TypeError("calls have no checkpoint, because one worker runs many of them (run a program with Cluster.submit)")
     if unknown := sorted(options.keys() - WorkerOptions.__optional_keys__):
         raise TypeError(f"there is no option {unknown[0]}")
     for name in ("max_workers", "call_timeout", "cpus"):
