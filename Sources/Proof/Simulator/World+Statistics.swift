@@ -89,6 +89,10 @@ extension World {
         public var chainedRoots: Int = 0
         public var keptSources: Int = 0
         public var borrowedBlobs: Int = 0
+        /// Checkpoints that were committed, reports of them that were refused, and attempts that began from one.
+        public var storedCheckpoints: Int = 0
+        public var refusedCheckpoints: Int = 0
+        public var restoredCheckpoints: Int = 0
         public var suspensions = 0
         public var clockJumps = 0
         public var wallClockSteps = 0
@@ -163,6 +167,9 @@ extension World {
             a.chainedRoots += b.chainedRoots
             a.keptSources += b.keptSources
             a.borrowedBlobs += b.borrowedBlobs
+            a.storedCheckpoints += b.storedCheckpoints
+            a.refusedCheckpoints += b.refusedCheckpoints
+            a.restoredCheckpoints += b.restoredCheckpoints
             a.suspensions += b.suspensions
             a.clockJumps += b.clockJumps
             a.wallClockSteps += b.wallClockSteps

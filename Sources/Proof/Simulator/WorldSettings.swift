@@ -114,6 +114,8 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     public var fastDisks = 0
     /// All clients submit scatter jobs.
     public var scatterJobs = false
+    /// The scatter jobs have checkpoints, and are capped and held now and then.
+    public var keepsCheckpoints: Bool = false
     /// The scatter jobs use the result cache, and read each other's results.
     public var chainsJobs: Bool = false
     /// Each node's resources for scatter jobs: the cores for running shards, and the bytes for storing job data.

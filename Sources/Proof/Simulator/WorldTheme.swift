@@ -37,6 +37,8 @@ public enum WorldTheme: String, Sendable, CaseIterable {
     case unequalDisks = "unequal-disks"
     /// A job with short or long shards, beside a host that fails every command: see `Scatter/World+Sweeps.swift`.
     case sweeps
+    /// Scatter jobs with checkpoints, which are also updated while they run: see `Scatter/SimulatedKeeper.swift`.
+    case checkpoints
 }
 
 extension WorldSettings {
@@ -84,6 +86,10 @@ extension WorldSettings {
             syncTime = .milliseconds(10)
         case .scatter: submitScatterJobs(seed)
         case .chains: chainScatterJobs(seed)
+        case .checkpoints:
+            let worlds: [UInt64] = [1, 4, 14, 6, 9, 8]
+            submitScatterJobs(seed &* 16 &+ worlds[Int(seed % 6)])
+            (keepsCheckpoints, cores, chaos) = (true, 2, .seconds(10))
         case .lasting: keepFaults(seed)
         case .passing: passFaults(seed)
         case .unequalDisks: makeDisksUnequal(seed)

@@ -215,6 +215,13 @@ struct BulkSimulationTests {
         #expect(total.borrowedBlobs > 0, "\(total)")
     }
 
+    /// A shard continues from its last committed checkpoint, whatever happens to its leaves, roots and nodes.
+    @Test func checkpointsAreNeverLostOrOutdated() {
+        let total = statistics(of: .checkpoints, 0..<6)
+        #expect(total.storedCheckpoints > 100 && total.restoredCheckpoints > 10, "\(total)")
+        #expect(total.refusedCheckpoints > 0 && total.replacedRoots > 0, "\(total)")
+    }
+
     /// Nodes give up copies and results under pressure, but none that is still needed.
     @Test func unequalDisksLoseNoProtectedResult() {
         var total = statistics(of: .unequalDisks, 0..<4)

@@ -233,11 +233,13 @@ extension ClusterOracle {
         let scene = world.scatter
         for item in applied where !item.isReplay {
             try scene.ledger.executed(item, level: replica.level, values: scene.values, statistics: &world.statistics)
+            try scene.checkpoints.executed(item, statistics: &world.statistics)
             if world.settings.chainsJobs {
                 try scene.chains.executed(item, values: scene.values, statistics: &world.statistics)
             }
         }
         if world.settings.chainsJobs { try scene.chains.check(replica.scatterJobs, statistics: &world.statistics) }
+        if world.settings.keepsCheckpoints { try scene.checkpoints.check(replica.scatterJobs) }
         try scene.ledger.check(replica.scatterJobs, stores: scene.stores)
     }
 }

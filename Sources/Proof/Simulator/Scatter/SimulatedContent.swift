@@ -211,6 +211,9 @@ extension World {
                 ContentPlan.Stored(size: $0.size, isOld: stragglersAreIn && now - $0.writtenAt >= oldAge)
             }
         }
+        if settings.keepsCheckpoints {
+            for (key, files) in stored { for name in files.keys { stored[key]?[name]?.mark = scatter.marks[name] } }
+        }
         for (key, names) in store.handedOver {
             for name in names { stored[key]?[name]?.isOld = true }
         }

@@ -36,6 +36,9 @@ final class SimulatedLeaf {
     /// A generation counter that rises whenever the program begins or abandons a shard. A scheduled end of a shard is
     /// ignored if the counter has changed since.
     var work: Int = 0
+    /// For a job with checkpoints: those of the present attempt, and the client that reports them.
+    var keeper: SimulatedKeeper?
+    var client: SimulatedClient?
 
     var root: (out: SimulatedPipe<GatherMessage>, in: SimulatedPipe<GatherMessage>)?
     var lastHeard: MonotonicTime = .zero
@@ -98,7 +101,7 @@ extension World {
         scatter.leaves.removeAll(where: \.isGone)
     }
 
-    private func isAlive(_ leaf: SimulatedLeaf) -> Bool {
+    func isAlive(_ leaf: SimulatedLeaf) -> Bool {
         !leaf.isGone && hosts[leaf.place.host].isUp && hosts[leaf.place.host].life == leaf.place.life
     }
 
@@ -147,6 +150,8 @@ extension World {
         leaf.usesSlot = false
         if isNoticed, let root = leaf.root { write(nil, to: root.out) }
         leaf.root?.in.onMessage = nil
+        leaf.keeper = nil
+        if let client = leaf.client { kill(client) }
         closeSlots(of: leaf)
     }
 
@@ -205,6 +210,7 @@ extension World {
             }
         case .setUp(let job):
             leaf.job = job
+            leaf.keeper = nil
             leaf.running = []
             leaf.work += 1
             leaf.window = 1
@@ -226,8 +232,9 @@ extension World {
         case .adopt(let id, let attempt):
             leaf.tasks[id]?.attempt = attempt
             leaf.tasks[id]?.isBodySent = false
-        case .drop(let id, _):
+        case .drop(let id, let grace):
             leaf.tasks[id] = nil
+            if grace == .zero, leaf.keeper?.task == id { leaf.keeper?.machine.abandon() }
             // Cancel the running shard only if the job starts a process for each shard. With `streamLeaf`, one
             // long-running process answers all shards, and cannot abandon one.
             if leaf.running.first == id, leaf.job?.spec.streamLeaf == false, !leaf.machine.isEnding {
@@ -236,7 +243,11 @@ extension World {
         case .stopProgram:
             // The program finishes no shard any more, but keeps its slot until it has saved its work.
             leaf.work += 1
-            later(leaf, 100..<(!isCalm && chance(0.2) ? 2_000_000 : 40_000)) { machine, _ in machine.programStopped() }
+            try storeLastCheckpoint(at: leaf, hasResult: false) { [unowned self] in
+                later(leaf, 100..<(!isCalm && chance(0.2) ? 2_000_000 : 40_000)) { machine, _ in
+                    machine.programStopped()
+                }
+            }
         case .advance: leaf.machine.advance(conditions(of: leaf), now: hosts[leaf.place.host].localTime(now))
         case .awaitEndOfTurn: leaf.awaitsEndOfTurn = true
         case .wake(let time): leaf.wakeAt = time
@@ -247,7 +258,7 @@ extension World {
             }
             if code == 0 { hosts[leaf.place.host].pods?.exit(leaf.place.key, isSuccess: true) }
             end(leaf, isNoticed: true)
-        case .flush, .linger, .appendInput: break
+        case .flush, .linger, .appendInput, .readUpdate: break
         // Simulated commands write no log.
         case .answer: if let root = leaf.root { write(.inspection(.answer(.absent)), to: root.out) }
         case .interrupt, .addFile, .furnish: throw Violation("\(leaf.pod) does \(effect) unasked")
@@ -349,6 +360,7 @@ extension World {
     }
 
     func beginWork(at leaf: SimulatedLeaf) {
+        if let job = leaf.job, job.spec.checkpoint != nil { return restoreCheckpoint(at: leaf, of: job) }
         if let sweep = settings.sweep, !isPeaceful, let shard = leaf.running.first.flatMap({ leaf.tasks[$0]?.shard }) {
             let (outcome, span) = attempt(of: shard, in: sweep, on: leaf.place.host)
             return finishWork(at: leaf, as: outcome, after: span)
@@ -366,10 +378,13 @@ extension World {
         finishWork(at: leaf, as: .exited(isCalm || chance(0.97) ? 0 : chance(0.4) ? 65 : 1), after: span)
     }
 
-    private func finishWork(at leaf: SimulatedLeaf, as outcome: AttemptOutcome, after span: TimeSpan) {
+    func finishWork(at leaf: SimulatedLeaf, as outcome: AttemptOutcome, after span: TimeSpan) {
         leaf.work += 1
         onMachine(leaf.place.host, after: span) { [work = leaf.work] world in
-            if world.isAlive(leaf), leaf.work == work { try world.workEnded(at: leaf, outcome) }
+            guard world.isAlive(leaf), leaf.work == work else { return }
+            try world.storeLastCheckpoint(at: leaf, hasResult: outcome == .exited(0)) { [unowned world] in
+                if leaf.work == work { try world.workEnded(at: leaf, outcome) }
+            }
         }
     }
 

@@ -88,7 +88,7 @@ extension World {
         let id: UInt64 = node.nextSeat
         node.nextSeat += 1
         node.seats[id] = .init(leaf: leaf, owner: job.owner, weight: job.spec.slotsPerShard, pipe: answering)
-        node.shares.join(id, of: job, now: hosts[i].localTime(now))
+        node.shares.join(id, pod: leaf.pod, of: job, now: hosts[i].localTime(now))
         recruit(at: node)
         asking.onMessage = { [weak node] world, request in
             if let node, world.hosts[i].life == node.life { try world.serve(request, of: id, at: i) }
@@ -167,6 +167,7 @@ extension World {
         guard node.updateAt <= now, !hosts[i].isFlushScheduled, let limits = hosts[i].core?.leafLimits else { return }
         node.updateAt = now + SimulatedSlots.updateInterval
         node.shares.limits = limits
+        node.shares.retired = hosts[i].core?.retiredLeaves ?? []
         try grantSlots(of: i)
     }
 

@@ -39,8 +39,8 @@ final class Submission {
     /// True after the client has acknowledged the whole result, until ``job`` has been read again and shows that.
     var isStale = false
 
-    init(id: String, owner: String, using generator: inout SeededGenerator) {
-        shards = 10 + Int(generator.next() % 50)
+    init(id: String, owner: String, keepsCheckpoints: Bool = false, using generator: inout SeededGenerator) {
+        shards = keepsCheckpoints ? 2 + Int(generator.next() % 5) : 10 + Int(generator.next() % 50)
         isDetached = generator.chance(0.25)
         let spec = ScatterGatherSpec(
             name: id, leaf: generator.chance(0.4) ? Submission.quickCommand : "slow",
@@ -52,6 +52,7 @@ final class Submission {
         job.spec.sharesSlots = generator.chance(0.8)
         job.spec.streamLeaf = generator.chance(0.25)
         if job.spec.sharesSlots, generator.chance(0.15) { job.spec.resources.cpuMilli = 2_000 }
+        if keepsCheckpoints { (job.spec.checkpoint, job.spec.hedge, job.spec.streamLeaf) = ("state", .off, false) }
         job.key = generator.next() | 1
         var containers = [ContainerSpec(name: "main", image: "localhost/host")]
         job.rootPod = PodSpec(name: "root", containers: containers, restartPolicy: .never)
@@ -87,10 +88,13 @@ extension World {
         guard let submission = scatter.submissions[client.index] else {
             let id = "j\(client.index)-\(nextOperation)"
             let owner: String = ScatterScene.owners[client.index % ScatterScene.owners.count]
-            let submission: Submission = Submission(id: id, owner: owner, using: &client.generator)
+            let submission: Submission = Submission(
+                id: id, owner: owner, keepsCheckpoints: settings.keepsCheckpoints, using: &client.generator)
             // Jobs with `here` belong to the operator. Simulations without faults get no such jobs, because their
             // starvation check covers only the two credentials in `owners`.
-            let mayShare: Bool = !settings.isHealthy && hosts.allSatisfy { $0.level >= FeatureLevel.leafLeases }
+            let mayShare: Bool =
+                !settings.isHealthy && !settings.keepsCheckpoints
+                && hosts.allSatisfy { $0.level >= FeatureLevel.leafLeases }
             if mayShare, settings.hasLongOutages || client.generator.chance(0.25) { submission.shareDirectory() }
             scatter.submissions[client.index] = submission
             scatter.ownerOfJob[submission.job.key] = submission.job.owner
@@ -180,9 +184,11 @@ extension World {
                 client.generator.chance(0.4) ? .cancelGather(id: job.id) : .deletePods([ScatterPods.rootName(job.id)])
             return ask(client, .scheduling(command)) { _ in }
         }
+        if steer(job, through: client) { return }
         if job.state.isTerminal, job.state != .succeeded, client.generator.chance(0.2) {
             var retry = ScatterJobCommand.Retry()
             retry.run = job.run
+            if settings.keepsCheckpoints, client.generator.chance(0.2) { retry.keepsCheckpoints = false }
             return ask(client, about: job, .retry(retry)) { [scatter] result in
                 guard let error = result?.error else { return }
                 guard scatter.ledger.mayHaveLostResults(job.id) else { throw Violation("a retry is refused: \(error)") }

@@ -28,6 +28,9 @@ final class ScatterScene {
     /// In a simulation of chained jobs (jobs that read other jobs' results), all jobs that each submitter keeps.
     var pipelines: [Int: [Submission]] = [:]
     var chains: ChainLedger = ChainLedger()
+    var checkpoints: CheckpointLedger = CheckpointLedger()
+    /// The mark of each file that is a checkpoint, by its name.
+    var marks: [String: CheckpointMark] = [:]
     /// What each blob of cache keys holds.
     var keyLists: [ContentDigest: [UInt8]] = [:]
     var roots: [SimulatedRoot] = []
