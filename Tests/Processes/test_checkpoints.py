@@ -1,0 +1,307 @@
+"""A shard with --checkpoint continues from the newest version that it has renamed into place, on any node."""
+
+import contextlib
+import os
+import random
+import re
+import signal
+import time
+from pathlib import Path
+
+import pytest
+from cluster import Client, until, workspace
+from test_chains import ran, shell, stored
+
+#: Counts until the file `go` exists. It saves every $EVERY steps and after SIGTERM, and exits 65 for a torn or foreign state.
+COUNTER = """
+import hashlib, os, signal, sys, time
+directory, shard, every = os.environ["DIRECTORY"], os.environ["COTERIE_SHARD"], int(os.environ.get("EVERY", 5))
+def note(kind):
+    with open(f"{directory}/notes", "a") as file:
+        print(shard, kind, step, os.environ["COTERIE_NODE"], os.getpid(), file=file)
+def state():
+    head = f"{shard} {step}\\n".encode()
+    return head + hashlib.sha256(head).digest() * (int(os.environ.get("BYTES", 32)) // 32)
+def save():
+    with open("state.tmp", "wb") as file:
+        file.write(state())
+    os.replace("state.tmp", "state")
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+os.umask(0)
+step = 0
+if os.path.exists("state"):
+    saved = open("state", "rb").read()
+    step = int(saved.split()[1])
+    if saved != state():
+        sys.exit(65)
+note("begins")
+while not os.path.exists(f"{directory}/go"):
+    if signal.sigtimedwait([signal.SIGTERM], 0.02):
+        save()
+        note("stops")
+        sys.exit(1)
+    step += 1
+    if every and step % every == 0:
+        save()
+print("shard", shard)
+"""
+SAVE = "echo saved >state.tmp; mv state.tmp state"
+FIRST = "[ $COTERIE_ATTEMPT = 1 ]"
+
+
+class Counting:
+    """A job of COUNTER programs, of which the first has begun."""
+
+    def __init__(self, client, *flags, shards=1):
+        self.client = client
+        client.directory.chmod(0o777)
+        client.run("scatter", "--detach", "--name=j", f"--index={shards}", "--checkpoint=state", f"--env=COUNTER={COUNTER}",
+                   f"--env=DIRECTORY={client.directory}", "--leaf", 'exec python3 -c "$COUNTER"', *flags)
+        self.shards = shards
+        until("a shard begins", lambda: self.notes("begins"))
+
+    def notes(self, kind, shard=None):
+        """The step, the node and the process id of each such event."""
+        path = self.client.directory / "notes"
+        rows = [line.split() for line in path.read_text().splitlines()] if path.exists() else []
+        return [(int(row[2]), row[3], int(row[4])) for row in rows if row[1] == kind and shard in (None, int(row[0]))]
+
+    def attempt(self, number):
+        return until(f"attempt {number} begins", lambda: self.notes("begins")[number - 1:])[0]
+
+    def stored_step(self, shard=0):
+        """0 if there is no checkpoint, or it cannot be fetched."""
+        folder = self.client.directory / "fetched"
+        if self.client.attempt("gather", "result", "j", "--checkpoints", f"--shard={shard}", f"--out={folder}").returncode != 0:
+            return 0
+        return int((folder / f"checkpoint-{shard}/state").read_bytes().split()[1])
+
+    def await_stored(self, beyond=0):
+        return until("a checkpoint is stored", lambda: (step := self.stored_step()) > beyond and step)
+
+    def finish(self):
+        (self.client.directory / "go").touch()
+        done = self.client.attempt("gather", "attach", "j", seconds=150)
+        assert (done.returncode, done.stdout) == (0, "".join(f"shard {shard}\n" for shard in range(self.shards))), done.stderr
+        assert "warning" not in done.stderr
+
+
+def plain(new_cluster, count=1, *flags, **settings):
+    return new_cluster(count, "--sandbox=none", "--cores=1", *flags, **settings)
+
+
+def scatter(client, leaf, *flags, file="state"):
+    return client.attempt("scatter", "--index=1", f"--checkpoint={file}", "--leaf", leaf, *flags)
+
+
+def test_only_a_renamed_version_is_restored(new_cluster):
+    with new_cluster(1) as cluster:
+        client = cluster.client()
+        (client.directory / "secret").write_text("secret")
+        for first, restored, warning in [
+            (SAVE, "saved", None),
+            (f"{SAVE}; echo half >state.tmp", "saved", None),
+            ("echo half >state; echo more >>state", "none", "writes state in place"),
+            (f"{SAVE}; echo more >>state", "none", "writes state in place"),
+            (f"ln -s {client.directory}/secret link; mv link state", "none", "a link"),
+            ("mkfifo pipe; mv pipe state", "none", "a link"),
+            ("mkdir folder; mv folder state", "none", "a link"),
+        ]:
+            done = scatter(client, f"if {FIRST}; then {first}; exit 1; fi; cat state 2>/dev/null || echo none")
+            assert (done.returncode, done.stdout) == (0, restored + "\n"), first
+            assert done.stderr.count(warning or "warning") == bool(warning), done.stderr
+
+
+def test_each_shard_begins_with_the_shipped_file(new_cluster):
+    with new_cluster(1) as cluster:
+        client = cluster.client()
+        (client.directory / "run").mkdir()
+        (client.directory / "run/state").write_text("start")
+        leaf = f'echo "$(cat run/state) $COTERIE_SHARD" >run/new; mv run/new run/state; ! {FIRST} && cat run/state'
+        for source in ("--file=run/state", "--setup=mkdir run; echo start >run/state"):
+            output = client.run("scatter", "--index=3", "--parallel=1", "--checkpoint=run/state", source, "--leaf", leaf)
+            assert output == "start 0 0\nstart 1 1\nstart 2 2\n"
+
+
+def test_what_cannot_work_is_refused(new_cluster):
+    with plain(new_cluster) as cluster:
+        for flags, file in [(["--hedge=auto"], "s"), (["--here"], "s"), (["--stream-leaf"], "s"), ([], "../s"), ([], "/tmp/s"), ([], ".")]:
+            done = scatter(cluster.client(), "true", *flags, file=file)
+            assert done.returncode == 2 and "checkpoint" in done.stderr, done.stderr
+
+
+def test_a_shortened_result_carries_its_warning_along(new_cluster):
+    with new_cluster(1) as cluster:
+        client = cluster.client()
+        for number, early in enumerate(["echo early", "python3 -c 'import os; print(1); os._exit(0)'", "touch $COTERIE_OUT/early"]):
+            leaf = f"if {FIRST}; then {early}; {SAVE}; exit 1; fi; echo late"
+            for name in (f"first{number}", f"cached{number}"):
+                done = scatter(client, leaf, "--cache", f"--name={name}")
+                assert done.stdout == "late\n" and "continued from a checkpoint" in done.stderr, done.stderr
+            assert ran(client, f"cached{number}") == 0
+        later = client.attempt("scatter", "--from=cached0", "--leaf=cat")
+        assert later.stdout == "late\n" and "continued from a checkpoint" in later.stderr, later.stderr
+        client.run("scatter", "--index=1", "--cache", "--name=without", "--leaf", leaf)
+        assert ran(client, "without") == 1
+
+
+def test_a_retry_says_what_becomes_of_checkpoints(new_cluster):
+    with new_cluster(1) as cluster:
+        client = cluster.client()
+        show = "cat state 2>/dev/null || echo none"
+        for choice, expected in [("keep", "saved\n"), ("drop", "none\n")]:
+            assert scatter(client, f"{SAVE}; exit 65", "--cache", f"--name={choice}").returncode == 1
+            assert client.json("gather", "shards", choice)["checkpoints"][0]["bytes"] == 6
+            unsaid = client.attempt("gather", "retry", choice, "--leaf", show)
+            assert unsaid.returncode != 0 and "--checkpoints keep" in unsaid.stderr
+            assert client.run("gather", "retry", choice, "--leaf", show, f"--checkpoints={choice}") == expected
+            assert client.json("gather", "shards", choice)["checkpoints"] == []
+            assert scatter(client, show, "--cache").stdout == "none\n"
+
+
+@pytest.mark.parametrize("stop", ["drain", "shutdown", "cancel", "limit"])
+def test_a_program_that_saves_on_sigterm_repeats_nothing(new_cluster, stop):
+    with plain(new_cluster, 3) as cluster:
+        job = Counting(cluster.client(), "--env=EVERY=0", "--env=BYTES=20000000", *(["--shard-timeout=3s"] if stop == "limit" else []))
+        node = job.attempt(1)[1]
+        if stop == "drain":
+            job.client.run("drain", node)
+        elif stop == "shutdown":
+            cluster.kill([node], signal.SIGTERM)
+        elif stop == "cancel":
+            job.client.run("gather", "cancel", "j")
+            job.client.run("gather", "retry", "j", "--detach")
+        assert job.attempt(2)[0] == job.notes("stops")[0][0]
+        job.finish()
+        until("the checkpoint's files are gone", lambda: sum(stored(node) for node in cluster.nodes if node.is_running) < 1 << 20)
+
+
+def test_down_and_up_repeat_nothing(programs):
+    with workspace() as directory:
+        client = Client(programs, directory)
+        up = ("up", "--detach", "--nodes=3", "--sandbox=none", "--data=cluster")
+        client.run(*up)
+        try:
+            job = Counting(client, "--env=EVERY=0", "--env=BYTES=20000000", shards=2)
+            until("both shards run", lambda: len(job.notes("begins")) == 2)
+            client.run("down")
+            client.run(*up)
+            job.attempt(4)
+            for shard in range(2):
+                assert job.notes("begins", shard)[1][0] == job.notes("stops", shard)[0][0]
+            job.finish()
+        finally:
+            client.attempt("down", "--all")
+
+
+def test_a_shard_outlasts_more_lost_nodes_than_its_limit(new_cluster):
+    with plain(new_cluster, 3) as cluster:
+        job = Counting(cluster.client(), "--retries=0")
+        for number in range(1, 6):
+            begin, _, process = job.attempt(number)
+            step = job.await_stored(beyond=begin)
+            if number == 2:
+                job.client.run("delete", "pod", "gather-j-root")
+                step = job.await_stored(beyond=step)
+            os.kill(leaf_of(process), signal.SIGKILL)
+            assert job.attempt(number + 1)[0] >= step
+        job.finish()
+
+
+@pytest.mark.parametrize("fault", ["power cut", "partition"])
+def test_a_host_is_lost_and_returns(new_cluster, fault):
+    with plain(new_cluster, 3, "--silent-node-grace=3s", hosts=True) as cluster:
+        job = Counting(cluster.client())
+        step, host = job.await_stored(), job.attempt(1)[1]
+        job.client = cluster.client(cluster.others(host))
+        (cluster.power_off if fault == "power cut" else cluster.cut_off)(host)
+        begin, other, _ = job.attempt(2)
+        assert begin >= step and other != host
+        step = job.await_stored(beyond=begin)
+        if fault == "power cut":
+            cluster.power_on(host)
+        else:
+            cluster.heal()
+        until("the first attempt has ended", lambda: not Path(f"/proc/{job.attempt(1)[2]}").exists())
+        cluster.await_agreement()
+        # The first attempt has counted on meanwhile, so a checkpoint of it would be ahead of the second attempt.
+        job.client.run("gather", "cancel", "j")
+        stop = until("the second attempt stops", lambda: [note for note in job.notes("stops") if note[1] == other])[0][0]
+        job.client.run("gather", "retry", "j", "--detach")
+        assert job.attempt(3)[0] == stop
+        job.finish()
+
+
+def test_without_room_a_shard_continues_and_says_so(new_cluster):
+    with plain(new_cluster, 1, "--job-storage=32MiB") as cluster:
+        job = Counting(cluster.client(), "--env=BYTES=40000000")
+        until("the shard is unprotected", lambda: "unprotected" in job.client.attempt("gather", "shards", "j", "--running").stderr)
+        assert len(job.notes("begins")) == 1
+        job.finish()
+
+
+def leaf_of(process):
+    """The nearest ancestor that is a Coterie program."""
+    while Path(f"/proc/{process}/exe").resolve().name not in ("coterie", "coterie-static"):
+        process = int(re.search(r"PPid:\s+(\d+)", Path(f"/proc/{process}/status").read_text())[1])
+        if process <= 1:
+            raise ProcessLookupError
+    return process
+
+
+@pytest.mark.parametrize("kills", [12, pytest.param(200, marks=pytest.mark.long)])
+def test_random_kills_leave_no_torn_outdated_or_foreign_checkpoint(new_cluster, kills):
+    """The programs spend most of their time writing. One that is killed makes its leaf store, which the next kill may hit."""
+    rng = random.Random(kills)
+    with plain(new_cluster, 3) as cluster:
+        job = Counting(cluster.client(), "--retries=100", "--env=EVERY=1", "--env=BYTES=12000000", shards=3)
+        done = 0
+        while done < kills:
+            shard = rng.randrange(job.shards)
+            _, node, process = until("the shard runs", lambda shard=shard: [
+                note for note in job.notes("begins", shard)[-1:] if Path(f"/proc/{note[2]}/exe").exists()])[0]
+            time.sleep(rng.expovariate(1))
+            known, begun = job.stored_step(shard), len(job.notes("begins", shard))
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                leaf = leaf_of(process)
+                os.kill(process, signal.SIGKILL)
+                done += 1
+                time.sleep(rng.uniform(0, 0.2))
+                if (chance := rng.random()) < 0.1:
+                    cluster.kill([node], with_pods=True)
+                    cluster.start([node])
+                elif chance < 0.4:
+                    os.kill(leaf, signal.SIGKILL)
+                later = until("it continues", lambda shard=shard, begun=begun: job.notes("begins", shard)[begun:], seconds=150)
+                assert later[0][0] >= known
+        for shard in range(job.shards):
+            steps = [step for step, _, _ in job.notes("begins", shard)]
+            assert steps == sorted(steps)
+        assert any(step > 0 for step, _, _ in job.notes("begins"))
+        job.finish()
+
+
+@pytest.mark.parametrize(("megabytes", "times"), [(64, 3), pytest.param(1024, 20, marks=pytest.mark.long)])
+def test_a_large_checkpoint_is_replaced_in_bounded_room(new_cluster, megabytes, times):
+    with plain(new_cluster, 3, "--job-storage=16GiB") as cluster:
+        client = cluster.client()
+        client.directory.chmod(0o777)
+        term = client.json("status")["term"]
+        leaf = f"""head -c {megabytes}M /dev/urandom >data; for n in $(seq {times}); do
+            (cat data; head -c $n data) >state.tmp; mv state.tmp state; until [ -e {client.directory}/$n ]; do sleep 0.1; done; done"""
+        client.run("scatter", "--detach", "--name=j", "--index=1", "--checkpoint=state", "--leaf", leaf)
+        sizes = []
+
+        def has(size):
+            sizes.append(sum(stored(node) for node in cluster.nodes))
+            return [entry["bytes"] for entry in client.json("gather", "shards", "j")["checkpoints"]] == [size]
+
+        for number in range(1, times + 1):
+            until(f"version {number} is stored", lambda number=number: has((megabytes << 20) + number), seconds=300)
+            if number < times:
+                (client.directory / str(number)).touch()
+        client.run("gather", "result", "j", "--checkpoints", "--out=.", seconds=300)
+        shell(client, f"cmp <(head -c {times} checkpoint-0/state) <(tail -c {times} checkpoint-0/state)")
+        # Two copies of the stored version, of the next, and of one that is being removed.
+        assert max(sizes) <= (6 * megabytes + 16) << 20
+        assert client.json("status")["term"] == term
