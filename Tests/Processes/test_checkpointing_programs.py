@@ -41,14 +41,14 @@ print(hashlib.sha256(weights).hexdigest())
 WATER = r"""
 printf '#include "oplsaa.ff/forcefield.itp"\n#include "oplsaa.ff/spce.itp"\n[ system ]\nwater\n[ molecules ]\n' >topol.top
 gmx solvate -cs spc216 -box 2.3 -p topol.top -o water.gro
-printf '%s\n' nsteps=30000 dt=0.001 coulombtype=PME tcoupl=v-rescale tc-grps=System tau-t=0.1 ref-t=300 ld-seed=1 >run.mdp
+printf '%s\n' nsteps=15000 dt=0.001 coulombtype=PME tcoupl=v-rescale tc-grps=System tau-t=0.1 ref-t=300 ld-seed=1 >run.mdp
 gmx grompp -f run.mdp -c water.gro -o input -maxwarn 1; mv input.tpr input
 """
 #: The file, the command, and how its input is made.
 PROGRAMS = {
     "torch": ("state.pt", "exec /usr/bin/python3 input", f"cat >input <<'END'\n{TRAINING}END"),
     "gromacs": ("state.cpt", "cp input in.tpr; gmx mdrun -s in.tpr -nt 1 -reprod -cpt 0.05 -cpi state.cpt -noappend >&2"
-                " && cat confout*.gro >$COTERIE_OUT/final && cksum <$COTERIE_OUT/final", WATER),
+                " && cat confout*.gro >$COTERIE_OUT/final && cksum <$COTERIE_OUT/final && rm -f in.tpr *.part* state_prev.cpt", WATER),
 }
 
 

@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 
 import pytest
-from cluster import Client, until, workspace
+from cluster import TIMEOUT, Client, until, workspace
 from test_chains import ran, shell, stored
 
 #: Counts until the file `go` exists. It saves every $EVERY steps and after SIGTERM, and exits 65 for a torn or foreign state.
@@ -145,12 +145,32 @@ def test_a_shortened_result_carries_its_warning_along(new_cluster):
         assert ran(client, "without") == 1
 
 
+def test_a_strict_shard_starts_over_rather_than_lose_output(new_cluster):
+    with new_cluster(1) as cluster:
+        done = scatter(cluster.client(), f"[ -e state ] || echo early; if {FIRST}; then {SAVE}; exit 1; fi; echo late", "--strict")
+        assert (done.returncode, done.stdout) == (0, "early\nlate\n") and done.stderr.count("cannot continue") == 1, done.stderr
+
+
+@pytest.mark.parametrize("which", [(), ("--shard=0",)], ids=["job", "shard"])
+def test_a_fetch_after_a_cancellation_waits_for_the_last_version(new_cluster, which):
+    with plain(new_cluster) as cluster:
+        client = cluster.client()
+        client.directory.chmod(0o777)
+        leaf = f"trap 'sleep 2; {SAVE}; exit' TERM; touch {client.directory}/began$COTERIE_SHARD; sleep 600 & wait"
+        scatter(client, leaf, "--detach", "--name=j", "--index=2", "--parallel=2")
+        until("the shard runs", (client.directory / "began0").exists)
+        client.run("gather", "cancel", "j", *which)
+        client.run("gather", "result", "j", "--checkpoints", "--shard=0", "--out=.", seconds=60)
+        assert (client.directory / "checkpoint-0/state").read_text() == "saved\n"
+
+
 def test_a_retry_says_what_becomes_of_checkpoints(new_cluster):
     with new_cluster(1) as cluster:
         client = cluster.client()
         show = "cat state 2>/dev/null || echo none"
         for choice, expected in [("keep", "saved\n"), ("drop", "none\n")]:
-            assert scatter(client, f"{SAVE}; exit 65", "--cache", f"--name={choice}").returncode == 1
+            failed = scatter(client, f"{SAVE}; exit 65", "--cache", f"--name={choice}")
+            assert failed.returncode == 1 and "--checkpoints drop" in failed.stderr
             assert client.json("gather", "shards", choice)["checkpoints"][0]["bytes"] == 6
             unsaid = client.attempt("gather", "retry", choice, "--leaf", show)
             assert unsaid.returncode != 0 and "--checkpoints keep" in unsaid.stderr
@@ -192,6 +212,25 @@ def test_down_and_up_repeat_nothing(programs):
             job.finish()
         finally:
             client.attempt("down", "--all")
+
+
+def test_a_leaf_pool_continues_on_another_leaf(programs):
+    with workspace() as directory:
+        client = Client(programs, directory, "127.0.0.1:7630")
+        client.run("keygen", "pool.key")
+        client.environment |= {"COTERIE_KEY_FILE": str(directory / "pool.key"), "COTERIE_POD": "root", "COTERIE_NODE": "a"}
+        with client.running("root", "root", "--pool", "127.0.0.1:7630"):
+            until("the root answers", lambda: client.ask("gather", "list"))
+            client.environment["COTERIE_POD"] = "first"
+            with client.running("first", "leaf", "--pool") as first:
+                job = Counting(client, "--env=EVERY=0", "--parallel=1")
+                first.terminate()
+                first.wait(TIMEOUT)
+            client.environment["COTERIE_POD"] = "second"
+            with client.running("second", "leaf", "--pool"):
+                assert job.attempt(2)[0] == job.notes("stops")[0][0]
+                client.run("gather", "update", "j", "--retries=9")
+                job.finish()
 
 
 def test_a_shard_outlasts_more_lost_nodes_than_its_limit(new_cluster):

@@ -266,3 +266,16 @@ with joblib.parallel_config(backend="coterie"): print(len(joblib.Parallel()(jobl
         for _ in range(2):
             add_worker(cluster, OLD)
         assert loop.result().stdout == "20\n", loop.result().stderr
+
+
+def test_a_checkpoint_outlasts_its_deleted_worker(kubernetes, cluster):
+    pod, variables = kubernetes
+    pod["spec"]["terminationGracePeriodSeconds"] = 30
+    client, began = cluster["n0"].client, cluster.directory / "began"
+    name = add_worker(cluster, "auto", **variables)
+    leaf = f"cat state && exit; trap 'echo saved >new; mv new state' TERM; touch {began}; sleep 600 & wait"
+    job = client.run("scatter", "--detach", "--index=1", "--retries=0", "--checkpoint=state", "--leaf", leaf).strip()
+    until("the shard runs", began.exists)
+    cluster.kill([name], signal.SIGTERM)
+    add_worker(cluster, "auto", **variables)
+    assert client.run("gather", "attach", job) == "saved\n"

@@ -130,6 +130,38 @@ def test_the_advice_after_a_cancelled_shard_gives_the_later_stages(cluster, when
     if when == "ended":
         job.release()
         advice = job.client.attempt("gather", "wait", "sum").stderr
-    shell(job.client, re.search(r"without the cancelled shards: (.*)", advice)[1])
+    shell(job.client, re.search(r"without the cancelled or failed shards: (.*)", advice)[1])
     job.release()
     assert job.client.run("gather", "attach", "sum") == "0+2\n" and len(job.starts) == 3
+
+
+@pytest.mark.parametrize("when", ["running", "ended"])
+def test_the_advice_counts_the_shards_that_both_branches_of_a_join_lack(new_cluster, when):
+    with new_cluster(1, "--sandbox=none", "--cores=8") as cluster:
+        client = cluster.client()
+        client.run("scatter", "--name=start", "--grid=x=1..4", "--leaf=true")
+        for name, stuck in [("left", 1), ("right", 2)]:
+            client.run("scatter", "--detach", f"--name={name}", "--each=start", "--parallel=4", "--leaf",
+                       f"until [ $x != {stuck} -a -e {client.directory}/go ]; do sleep 0.05; done")
+        client.run("scatter", "--detach", "--name=join", "--each=left", "--each=right", "--leaf=echo $x")
+        client.directory.chmod(0o777)
+        for shard, name in enumerate(["left", "right"]):
+            until("its shards run", lambda name=name: client.json("gather", "show", name)["shards"]["running"] == 4)
+            advice = client.attempt("gather", "cancel", name, f"--shard={shard}").stderr
+        if when == "ended":
+            (client.directory / "go").touch()
+            advice = [client.attempt("gather", "wait", name).stderr for name in ("left", "right", "join")][-1]
+        shell(client, re.search(r"without the cancelled or failed shards: (.*)", advice)[1])
+        (client.directory / "go").touch()
+        assert client.run("gather", "attach", "join") == "3\n4\n"
+
+
+def test_a_hold_remembers_the_cap_and_shows_in_later_stages(cluster):
+    job = Sweep(cluster, 8)
+    job.client.run("scatter", "--detach", "--name=later", "--from=j", "--leaf=cat")
+    job.client.run("gather", "update", "j", "--parallel=2")
+    assert "coterie gather update j --parallel 2" in job.client.run("gather", "update", "j", "--parallel=0")
+    assert "gather j, is held" in job.client.run("gather", "show", "later")
+    job.client.run("gather", "cancel", "j")
+    job.client.run("gather", "retry", "j", "--detach")
+    assert job.status["cap"] == 2

@@ -211,9 +211,12 @@ extension NodeCore {
     func checkpointDocument(_ id: String, from first: Int, isSingle: Bool) -> JSONValue? {
         guard let job = state.scatter[id], !job.isDeleted else { return nil }
         var list = CheckpointList(of: job, from: first, isSingle: isSingle, now: presentLogTime)
-        if isSingle, let pod = list.shards.first.flatMap({ state.scheduling.pod(named: $0.pod) }), let node = pod.node {
-            list.isWriterStopping = pod.shouldStop && !pod.status.phase.isTerminal && roster.isReachable(node)
+        let saving: [ShardCheckpoint] = list.shards.filter { entry in
+            guard let pod = state.scheduling.pod(named: entry.pod), let node = pod.node else { return false }
+            let isStopped: Bool = pod.shouldStop || job.state.isTerminal || job.isSettled(entry.shard)
+            return isStopped && !pod.status.phase.isTerminal && roster.isReachable(node)
         }
+        list.saving = ShardSet(saving.map(\.shard))
         return ["checkpoints": .string(Base64.encode(list.encoded))]
     }
 

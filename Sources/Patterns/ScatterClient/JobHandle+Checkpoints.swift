@@ -20,6 +20,7 @@ extension JobHandle {
         while let next = list.next {
             let page: CheckpointList = try await checkpoints(from: next, isSingle: false)
             (list.shards, list.next, list.now) = (list.shards + page.shards, page.next, page.now)
+            list.saving.formUnion(page.saving)
         }
         return list
     }
@@ -105,11 +106,27 @@ extension JobHandle {
         -> [(shard: Int, folder: String)]
     {
         var saved: [(shard: Int, folder: String)] = []
-        for entry in try await checkpoints().shards where entry.stored != nil && shard ?? entry.shard == entry.shard {
+        for entry in try await settledCheckpoints(of: shard).shards
+        where entry.stored != nil && shard ?? entry.shard == entry.shard {
             let path: String = directory + (directory.hasSuffix("/") ? "" : "/") + "checkpoint-\(entry.shard)"
             if try await saveCheckpoint(of: entry.shard, in: path) { saved.append((entry.shard, path)) }
         }
         return saved
+    }
+
+    /// The checkpoints, once the stopped attempts have stored their last versions.
+    /// - Parameter shard: if set, waits only for this one.
+    private func settledCheckpoints(of shard: Int?) async throws(CoterieError) -> CheckpointList {
+        let until: MonotonicTime = loop.now + job.leafStopWait
+        defer { note(nil) }
+        while true {
+            let list: CheckpointList = try await checkpoints()
+            guard loop.now < until, let saving = list.saving.ranges.joined().first(where: { shard ?? $0 == $0 }) else {
+                return list
+            }
+            note(CoterieError(.conflict, "shard \(saving) is still saving its checkpoint"))
+            await loop.sleep(.milliseconds(250))
+        }
     }
 
     /// Returns false if the shard has succeeded meanwhile.

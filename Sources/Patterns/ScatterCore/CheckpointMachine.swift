@@ -66,7 +66,9 @@ public struct CheckpointMachine: Sendable {
 
     /// Whether nothing is left to do after the command's end.
     public var isDone: Bool {
-        stage == .over || hasEnded && stage == .idle && (isFenced || !hasNewFile && !owesReport && !isOutdated)
+        stage == .over
+            || hasEnded && stage == .idle
+                && (isFenced || !hasNewFile && !owesReport && !isOutdated && report.pod.isEmpty)
     }
 
     /// After the command's end, a newer file has the remaining time to itself.
@@ -147,8 +149,9 @@ public struct CheckpointMachine: Sendable {
             let longest: TimeSpan = pace * CheckpointMachine.pauses.longest
             uploadAt = now + min(max((now - beganAt) / CheckpointMachine.agePart, pace), longest)
             return .send(nextReport())
-        case .idle where owesReport && (hasEnded || now >= reportAt):
+        case .idle where hasEnded ? owesReport || !report.pod.isEmpty : owesReport && now >= reportAt:
             stage = .reporting
+            if hasEnded { report.pod = "" }
             return .send(nextReport())
         case .announced:
             (stage, hasNewFile) = (.uploading, false)
@@ -183,6 +186,7 @@ public struct CheckpointMachine: Sendable {
         case .failed:
             if sent != .reporting { hasNewFile = !isLastUpload }
             owesReport = !hasEnded
+            if hasEnded, !hasNewFile { report.pod = "" }
             pause(for: CheckpointMachine.pauses.unanswered, now: now)
         }
         return false

@@ -29,7 +29,8 @@ package enum GatherText {
         return
             "\(gather.cell("id"))  \(state(of: gather))  \(shards.int("successful")) of \(shards.int("total")) shards, "
             + "\(shards.int("running")) running, \(shards.int("failed") + shards.int("timedOut")) failed"
-            + (gather["waiting"] == nil ? "" : "; waits: \(gather.cell("waiting"))") + "\n"
+            + (gather["waiting"] == nil
+                ? "" : "; waits: " + gather.list("waiting").compactMap(\.stringValue).joined(separator: "; ")) + "\n"
     }
 
     package static func isOver(_ gather: JSONValue) -> Bool {

@@ -27,7 +27,12 @@ extension CheckpointList {
         }
         guard !entries.isEmpty else { return }
         var table = Table(["SHARD"] + CheckpointList.titles + ["PROBLEM"])
-        for entry in entries { table.add(["\(entry.shard)"] + cells(of: entry) + [entry.problem]) }
+        for entry in entries {
+            table.add(
+                ["\(entry.shard)"] + cells(of: entry) + [
+                    saving.contains(entry.shard) ? "is still saving" : entry.problem
+                ])
+        }
         writeErrorBytes(Array("\nCheckpoints of unfinished shards:\n\(table.text())".utf8))
     }
 }

@@ -163,7 +163,8 @@ enum GatherReport {
     /// How to get the result and the later stages from the other shards; nil if no cancelled shard is in the way.
     static func withoutCancelled(_ gather: JSONValue) -> String? {
         let commands: [String] = gather.list("withoutCancelledShards").compactMap(\.stringValue)
-        return commands.isEmpty ? nil : "to go on without the cancelled shards: " + commands.joined(separator: "; ")
+        return commands.isEmpty
+            ? nil : "to go on without the cancelled or failed shards: " + commands.joined(separator: "; ")
     }
 
     static func waiting(_ blockers: [WaitReason], id: String) -> String {

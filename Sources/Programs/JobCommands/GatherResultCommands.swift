@@ -200,6 +200,7 @@ package struct GatherResult: ParsableCommand {
     }
 
     private func saveCheckpoints(of handle: JobHandle, below directory: String) async throws(CoterieError) {
+        handle.onBlocker = { [unowned handle] in handle.blocker.map { writeError("coterie: waiting: \($0)") } }
         let saved = try await handle.saveCheckpoints(below: directory, shard: shard)
         guard !saved.isEmpty else {
             throw CoterieError(

@@ -202,6 +202,9 @@ final class JobRun {
             return say("correct that, and \(ScatterJobMachine.rerunAdvice)")
         }
         say("finished shards are kept; run the rest with: coterie gather retry \(handle.id)\(memory)\(out)")
+        if (try? await handle.checkpoints().shards.contains { $0.stored != nil }) == true {
+            say("they continue from their checkpoints; if those are the cause, add --checkpoints drop")
+        }
         guard hasSourceData || handle.job.spec.shardsAreFiles else { return }
         let remedy: String = hasSourceData ? ScatterJobMachine.rerunAdvice : "submit the job again"
         say("a retry uses the stored input; if you correct an input file, \(remedy) instead")

@@ -39,6 +39,11 @@ public struct JobSteering: TaggedRecord, Sendable {
     var hasNewMemory: Bool = false
     /// Whether this run only concludes the job, because its retry was content with the results so far.
     public internal(set) var startsNoShards: Bool = false
+    /// The cap that the job had when it was held.
+    fileprivate var earlierCap: Int?
+
+    /// The value of `--parallel` that ends a hold.
+    public var release: String { earlierCap.map { "\($0)" } ?? "all" }
 
     public static var absent: JobSteering { JobSteering() }
 
@@ -48,6 +53,7 @@ public struct JobSteering: TaggedRecord, Sendable {
         field(3, &hasNewTimeLimit)
         field(4, &hasNewMemory)
         field(5, &startsNoShards)
+        field(6, &earlierCap)
     }
 }
 
@@ -57,7 +63,8 @@ extension ScatterJob {
     /// The reasons to wait that the record itself shows.
     public var waits: [WaitReason] {
         guard isHeld else { return status.waits }
-        let hold = WaitReason("it is held; release it with: coterie gather update \(id) --parallel all", cause: .held)
+        let hold = WaitReason(
+            "it is held; release it with: coterie gather update \(id) --parallel \(steering.release)", cause: .held)
         return [hold] + status.waits
     }
 
@@ -67,7 +74,8 @@ extension ScatterJob {
         }
         if let why = update.violation { return .refused(.badInput, why, hint: nil) }
         guard !state.isTerminal else {
-            return refused("has ended (\(state.rawValue))", "give the change to: coterie gather retry \(id)")
+            let verb: String = update.changes == .absent ? "run its missing shards with" : "give the change to"
+            return refused("has ended (\(state.rawValue))", "\(verb): coterie gather retry \(id)")
         }
         guard rootPod != nil else {
             return refused("was applied by hand", "delete it and its pods, and apply them again")
@@ -78,6 +86,7 @@ extension ScatterJob {
         let earlier: ScatterGatherSpec = spec
         if let pods = update.changes.pods(of: self) { (rootPod, leafPod) = pods }
         update.changes.apply(to: &spec)
+        if steering.cap != 0 { steering.earlierCap = steering.cap }
         if update.removesCap || update.cap != nil { steering.cap = update.cap }
         if let cap = update.cap, !spec.sharesSlots { spec.parallel = max(spec.parallel, cap) }
         if spec.shardTimeout != earlier.shardTimeout { steering.hasNewTimeLimit = true }
@@ -90,7 +99,7 @@ extension ScatterJob {
     mutating func steerRetry(_ changes: RetryChanges) {
         let isMet: Bool = done.count >= ScatterGatherSpec.required(spec.minSuccess, of: shardCount)
         steering = JobSteering(
-            cap: steering.cap == 0 ? nil : steering.cap,
+            cap: steering.cap == 0 ? steering.earlierCap : steering.cap,
             startsNoShards: changes.minSuccess != nil && inputEnded && isMet && done.count < shardCount)
     }
 

@@ -80,7 +80,9 @@ extension ScatterJobMachine {
     public func waitsForSources(of job: ScatterJob) -> [WaitReason] {
         guard job.awaitsSources else { return [] }
         return runningSources(of: job).map {
-            WaitReason("its source, gather \($0), is still running", cause: .sourceRunning)
+            WaitReason(
+                "its source, gather \($0), is \(self[$0]?.isHeld == true ? "held" : "still running")",
+                cause: .sourceRunning)
         }
     }
 

@@ -80,7 +80,7 @@ def test_a_running_job_is_held_and_concluded_without_a_shard(cluster: coterie.Cl
     job.update(parallel="all")
     assert "held" not in job.status()
     job.cancel_shards([1])
-    with pytest.raises(coterie.JobFailed):
+    with pytest.raises(coterie.JobFailed, match=r"--min-success 0\.5"):
         job.result()
     job.retry(min_success=0.5)
     with pytest.warns(coterie.JobWarning):

@@ -77,7 +77,7 @@ extension ProblemList {
             return Problem(
                 kind: .scatterHeld, object: ("Gather", job.id), source: .gather(job.id),
                 message: "scatter job \(job.id) is held", remedy: "release it",
-                command: ["gather", "update", job.id, "--parallel", "all"])
+                command: ["gather", "update", job.id, "--parallel", job.steering.release])
         }
         // A running, ready leaf pod means that the job does not wait for pods, even if no shard runs: a job that is fed
         // from a stream has idle leaves.

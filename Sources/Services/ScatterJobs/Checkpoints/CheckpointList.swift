@@ -10,8 +10,8 @@ public struct CheckpointList: TaggedRecord, Sendable {
     public var next: Int?
     /// The time on the log's clock.
     public var now: UInt64 = 0
-    /// For one shard: whether the leaf of its last attempt is being stopped, and so may still store a newer version.
-    public var isWriterStopping: Bool = false
+    /// The shards whose last attempt is being stopped, and so may still store a newer version.
+    public var saving: ShardSet = ShardSet()
 
     public static var absent: CheckpointList { CheckpointList() }
     private init() {}
@@ -32,18 +32,18 @@ public struct CheckpointList: TaggedRecord, Sendable {
         field(1, &shards)
         field(2, &next)
         field(3, &now)
-        field(4, &isWriterStopping)
+        field(4, &saving)
     }
 
     public func age(of checkpoint: StoredCheckpoint) -> UInt64 { now - min(now, checkpoint.storedAt) }
 
-    /// The shards that have a checkpoint or a problem, as `gather shards` and the HTTP API give them.
+    /// The shards that have a checkpoint or a problem, or are saving, as `gather shards` and the HTTP API give them.
     public var documents: [JSONValue] {
-        shards.filter { $0.stored != nil || !$0.problem.isEmpty }.map { entry in
+        shards.filter { $0.stored != nil || !$0.problem.isEmpty || saving.contains($0.shard) }.map { entry in
             [
                 "shard": JSONValue(entry.shard), "bytes": entry.stored.map { JSONValue($0.bytes) } ?? .null,
                 "ageMilliseconds": entry.stored.map { JSONValue(age(of: $0)) } ?? .null,
-                "problem": .string(entry.problem),
+                "problem": .string(entry.problem), "saving": .bool(saving.contains(entry.shard)),
             ]
         }
     }

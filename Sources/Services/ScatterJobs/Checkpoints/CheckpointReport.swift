@@ -34,6 +34,7 @@ public struct CheckpointReport: TaggedRecord, Sendable {
     public var origin: UInt64 = 0
     /// The version that the attempt has restored, or `absent` for none. Nil until its command starts.
     public var basis: CheckpointVersion?
+    /// The leaf; empty in an attempt's last report.
     public var pod: String = ""
     /// The uploaded file, which replaces the stored one.
     public var file: StoredCheckpoint?

@@ -9,7 +9,7 @@ public struct ShardCheckpoint: TaggedRecord, Sendable {
     public internal(set) var shard: Int = 0
     /// The highest version that was announced. No lower one can be committed any more.
     var latest: CheckpointVersion = .absent
-    /// The leaf that announced it.
+    /// The leaf that announced it; empty once that attempt has nothing more to store.
     public internal(set) var pod: String = ""
     public internal(set) var stored: StoredCheckpoint?
     /// See ``CheckpointReport/problem``.

@@ -48,6 +48,8 @@ class JobFailed(CoterieError):
             lines += [f"{shard}{failure['error']}{node}", textwrap.indent((failure.get("stderr") or "").rstrip(), "    ")]
             if output := (outputs or {}).get(failure["shard"]):
                 lines += ["  the end of its standard output:", textwrap.indent(output, "    ")]
+        if commands := status.get("withoutCancelledShards"):
+            lines.append(f"to go on without the cancelled or failed shards: {'; '.join(commands)}")
         super().__init__("failed", "\n".join(filter(None, lines)))
         self.args, self.status = (status, outputs) if outputs else (status,), status
 

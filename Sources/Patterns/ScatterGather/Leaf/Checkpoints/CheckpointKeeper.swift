@@ -37,6 +37,9 @@ final class LeafCheckpoints {
 final class CheckpointKeeper {
     private static let lookInterval: TimeSpan = .milliseconds(50)
     private static let retryPause: TimeSpan = .milliseconds(250)
+    private static let strictWarning: String =
+        "cannot continue from its checkpoint, because it has written output that a strict job must not lose; "
+        + "log to standard error, and write the whole result at the end"
 
     var onOutdated: () -> Void = {}
     var isShortened: Bool { machine.isShortened }
@@ -73,7 +76,8 @@ final class CheckpointKeeper {
         var waitsUntil: MonotonicTime?
         while isWanted {
             do throws(CoterieError) {
-                if try await leaf.handle.checkpoint(of: shard).isWriterStopping, loop.now < waitsUntil ?? .distantFuture
+                if try await leaf.handle.checkpoint(of: shard).saving.contains(shard),
+                    loop.now < waitsUntil ?? .distantFuture
                 {
                     if waitsUntil == nil {
                         leaf.report("leaf: shard \(shard) waits for its last attempt to save its work")
@@ -107,6 +111,10 @@ final class CheckpointKeeper {
     private func download() async throws(CoterieError) -> Bool {
         stored = try await leaf.handle.checkpoint(of: shard).shards.first?.stored.map { ($0, false) }
         guard let version = stored?.version else { return true }
+        guard !(version.followsOutput && leaf.handle.job.spec.strict) else {
+            warn(CheckpointKeeper.strictWarning)
+            return true
+        }
         let file: Int32 = try leaf.place.createPartial(permissions: version.permissions)
         defer { Glibc.close(file) }
         var saysAt: MonotonicTime = loop.now + JobHandle.quietWait
@@ -142,7 +150,7 @@ final class CheckpointKeeper {
         self.hasOutput = hasOutput
         machine.began(from: stored?.version, isRestored: stored?.isFetched == true, now: loop.now)
         let watch = CheckpointWatch(leaf.place)
-        watch.onWarning = { [unowned self] in if leaf.warnings.insert($0).inserted { machine.warn($0) } }
+        watch.onWarning = { [unowned self] in warn($0) }
         watch.start(now: loop.now)
         self.watch = watch
         timer.start(every: CheckpointKeeper.lookInterval) { [weak self] in
@@ -155,6 +163,8 @@ final class CheckpointKeeper {
 
     func hurry() { machine.hurry() }
 
+    private func warn(_ text: String) { if leaf.warnings.insert(text).inserted { machine.warn(text) } }
+
     private func look(isLast: Bool = false) {
         guard !hasEnded, let watch else { return }
         if let file = watch.look(isLast: isLast, now: loop.now) {
@@ -163,6 +173,7 @@ final class CheckpointKeeper {
         }
         if newest != nil, hasOutput() {
             machine.wroteOutput()
+            if leaf.handle.job.spec.strict { warn(CheckpointKeeper.strictWarning) }
             hasOutput = { false }
         }
     }

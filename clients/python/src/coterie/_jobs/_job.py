@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import time
 import warnings
 from collections.abc import Generator, Iterable, Iterator, Mapping
 from pathlib import Path
@@ -28,6 +29,8 @@ from ._waits import WaitLog
 
 #: How long a node waits for a job's root that is being replaced.
 _ROOT_SECONDS = 35
+#: The longest time that a stopped shard has to save its work, and its leaf to store that.
+_SAVING_SECONDS = 630
 
 
 class Job(Retrier):
@@ -286,14 +289,22 @@ class Job(Retrier):
 
     def checkpoints(self) -> list[Checkpoint]:
         """The checkpoints of the unfinished shards, and the problems of those that cannot store or restore one."""
-        items = self._transport.patient().call("GET", f"{self._path}/checkpoints")["checkpoints"]
         return [
             Checkpoint(item["shard"], item["bytes"], None if item["bytes"] is None else item["ageMilliseconds"] / 1000, item["problem"])
-            for item in items
+            for item in self._checkpoint_items()
         ]
 
+    def _checkpoint_items(self) -> list[dict[str, Any]]:
+        return list(self._transport.patient().call("GET", f"{self._path}/checkpoints")["checkpoints"])
+
     def save_checkpoints(self, directory: StrPath) -> list[int]:
-        """Writes the checkpoint of each unfinished shard into `directory/checkpoint-N`, and returns those shards."""
+        """Writes the checkpoint of each unfinished shard into `directory/checkpoint-N`, and returns those shards.
+
+        Waits for the shards that are being stopped to save their work.
+        """
+        deadline = time.monotonic() + _SAVING_SECONDS
+        while time.monotonic() < deadline and any(item["saving"] for item in self._checkpoint_items()):
+            time.sleep(0.25)
         saved = []
         for shard in (checkpoint.shard for checkpoint in self.checkpoints() if checkpoint.size is not None):
             try:
