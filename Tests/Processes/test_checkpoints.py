@@ -294,15 +294,14 @@ def test_random_kills_leave_no_torn_outdated_or_foreign_checkpoint(new_cluster, 
     rng = random.Random(kills)
     with plain(new_cluster, 3) as cluster:
         job = Counting(cluster.client(), "--retries=100", "--env=EVERY=1", "--env=BYTES=12000000", shards=3)
-        done = 0
+        done, floors = 0, []
         while done < kills:
             shard = rng.randrange(job.shards)
-            _, node, process = until("the shard runs", lambda shard=shard: [
-                note for note in job.notes("begins", shard)[-1:] if Path(f"/proc/{note[2]}/exe").exists()])[0]
-            time.sleep(rng.expovariate(1))
-            known, begun = job.stored_step(shard), len(job.notes("begins", shard))
+            _, node, process = job.notes("begins", shard)[-1] if job.notes("begins", shard) else (0, "", 0)
+            time.sleep(rng.expovariate(3))
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):
                 leaf = leaf_of(process)
+                floors.append((shard, job.stored_step(shard), len(job.notes("begins", shard))))
                 os.kill(process, signal.SIGKILL)
                 done += 1
                 time.sleep(rng.uniform(0, 0.2))
@@ -311,13 +310,14 @@ def test_random_kills_leave_no_torn_outdated_or_foreign_checkpoint(new_cluster, 
                     cluster.start([node])
                 elif chance < 0.4:
                     os.kill(leaf, signal.SIGKILL)
-                later = until("it continues", lambda shard=shard, begun=begun: job.notes("begins", shard)[begun:], seconds=150)
-                assert later[0][0] >= known
+            assert job.client.json("gather", "show", "j")["failures"] == []
+        job.finish()
+        for shard, step, attempts in floors:
+            assert job.notes("begins", shard)[attempts][0] >= step
         for shard in range(job.shards):
             steps = [step for step, _, _ in job.notes("begins", shard)]
             assert steps == sorted(steps)
         assert any(step > 0 for step, _, _ in job.notes("begins"))
-        job.finish()
 
 
 @pytest.mark.parametrize(("megabytes", "times"), [(64, 3), pytest.param(1024, 20, marks=pytest.mark.long)])

@@ -132,7 +132,7 @@ def test_the_advice_after_a_cancelled_shard_gives_the_later_stages(cluster, when
         advice = job.client.attempt("gather", "wait", "sum").stderr
     shell(job.client, re.search(r"without the cancelled or failed shards: (.*)", advice)[1])
     job.release()
-    assert job.client.run("gather", "attach", "sum") == "0+2\n" and len(job.starts) == 3
+    assert job.client.run("gather", "result", "sum") == "0+2\n" and len(job.starts) == 3
 
 
 @pytest.mark.parametrize("when", ["running", "ended"])
@@ -153,7 +153,7 @@ def test_the_advice_counts_the_shards_that_both_branches_of_a_join_lack(new_clus
             advice = [client.attempt("gather", "wait", name).stderr for name in ("left", "right", "join")][-1]
         shell(client, re.search(r"without the cancelled or failed shards: (.*)", advice)[1])
         (client.directory / "go").touch()
-        assert client.run("gather", "attach", "join") == "3\n4\n"
+        assert client.run("gather", "result", "join") == "3\n4\n"
 
 
 def test_a_hold_remembers_the_cap_and_shows_in_later_stages(cluster):

@@ -7,6 +7,13 @@ import ScatterJobs
 /// What a retry does with the checkpoints.
 enum CheckpointChoice: String, CaseIterable, ExpressibleByArgument {
     case keep, drop
+
+    var keeps: Bool {
+        switch self {
+        case .keep: true
+        case .drop: false
+        }
+    }
 }
 
 extension CheckpointList {

@@ -74,7 +74,7 @@ package struct GatherRetry: ParsableCommand {
             }
             var request = RetryRequest(leaf: command.leaf, merge: command.merge, files: tree.files, changes: changes)
             request.doubts = tree.doubts
-            request.keepsCheckpoints = command.checkpoints.map { $0 == .keep }
+            request.keepsCheckpoints = command.checkpoints?.keeps
             if try await !api.retry(handle, request, onWarning: writeWarning) {
                 writeError("coterie: gather \(handle.id) has succeeded, so nothing runs again")
             } else if handle.job.steering.startsNoShards {
