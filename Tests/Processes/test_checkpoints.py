@@ -164,6 +164,18 @@ def test_a_fetch_after_a_cancellation_waits_for_the_last_version(new_cluster, wh
         assert (client.directory / "checkpoint-0/state").read_text() == "saved\n"
 
 
+def test_another_user_can_neither_fetch_nor_update(new_cluster):
+    with new_cluster(1) as cluster:
+        client = cluster.client()
+        own, other = ((f"--key={name}.key", f"--address={cluster['n0'].address}") for name in ("own", "other"))
+        for name in ("own", "other"):
+            client.run("credential", "create", "--role=runner", f"--file={name}.key")
+        scatter(client, f"{SAVE}; sleep 600", "--detach", "--name=j", *own)
+        for words in [("gather", "result", "j", "--checkpoints", "--out=."), ("gather", "update", "j", "--retries=5")]:
+            until("its owner may", lambda words=words: client.attempt(*words, *own).returncode == 0)
+            assert "somebody else's" in client.attempt(*words, *other).stderr
+
+
 def test_a_retry_says_what_becomes_of_checkpoints(new_cluster):
     with new_cluster(1) as cluster:
         client = cluster.client()

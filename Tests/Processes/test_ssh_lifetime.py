@@ -252,3 +252,13 @@ def test_a_head_node_binds_the_shared_network_and_gets_a_unit(desk, hosts):
     until("lab2 is back", lambda: inner.json(f"coterie status --address unix:{NODE}/data/agent.sock")["leader"])
     desk.run("touch .config/systemd/user/mine.service; coterie down")
     assert sorted(path.name for path in units.rglob("*")) == ["default.target.wants", "mine.service"]
+
+
+def test_down_lets_shards_store_their_checkpoints_on_every_host(desk, hosts):
+    desk.run(UP + " --cores 1")
+    leaf = 'cat state && exit; trap "sleep $COTERIE_SHARD; echo $COTERIE_SHARD >new; mv new state" TERM; echo ready >&2; sleep 600 & wait'
+    desk.run(f"coterie scatter --detach --name j --index 3 --retries 0 --checkpoint state --leaf '{leaf}'")
+    until("the shards run", lambda: desk.run("coterie gather logs j 2>&1").count("ready") == len(hosts))
+    desk.run("coterie down")
+    desk.run(AGAIN)
+    assert desk.run("coterie gather result j") == "0\n1\n2\n"
