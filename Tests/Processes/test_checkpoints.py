@@ -4,11 +4,14 @@ import contextlib
 import os
 import random
 import re
+import shutil
 import signal
+import subprocess
 import time
 from pathlib import Path
 
 import pytest
+from checkpointing_programs import PROGRAMS, Run
 from cluster import TIMEOUT, Client, until, workspace
 from test_chains import ran, shell, stored
 
@@ -81,7 +84,8 @@ class Counting:
 
     def finish(self):
         (self.client.directory / "go").touch()
-        done = self.client.attempt("gather", "attach", "j", seconds=150)
+        self.client.attempt("gather", "wait", "j", seconds=150)
+        done = self.client.attempt("gather", "attach", "j")
         assert (done.returncode, done.stdout) == (0, "".join(f"shard {shard}\n" for shard in range(self.shards))), done.stderr
         assert "warning" not in done.stderr
 
@@ -356,3 +360,43 @@ def test_a_large_checkpoint_is_replaced_in_bounded_room(new_cluster, megabytes, 
         # Two copies of the stored version, of the next, and of one that is being removed.
         assert max(sizes) <= (6 * megabytes + 16) << 20
         assert client.json("status")["term"] == term
+
+
+@pytest.fixture(params=PROGRAMS)
+def program(request):
+    if not shutil.which("gmx") or subprocess.run(["/usr/bin/python3", "-c", "import torch"], check=False).returncode != 0:
+        pytest.skip("python3-torch or gromacs is not installed")
+    return PROGRAMS[request.param]
+
+
+@pytest.mark.long
+def test_a_real_program_through_a_power_cut_a_drain_and_a_lost_root(new_cluster, program):
+    with new_cluster(3, "--cores=1", hosts=True) as cluster:
+        run = Run(cluster.client(), program)
+        host = run.await_progress(1)
+        run.client = cluster.client(cluster.others(host))
+        cut = time.monotonic()
+        cluster.power_off(host)
+        other = run.await_progress(2)
+        print(f"the next attempt has stored {time.monotonic() - cut:.0f} s after the power cut")
+        cluster.power_on(host)
+        run.client.run("drain", other)
+        run.await_progress(3)
+        run.client.run("delete", "pod", "gather-j-root")
+        run.finish()
+
+
+@pytest.mark.long
+def test_a_real_program_through_down_and_up(programs, program):
+    with workspace() as directory:
+        client = Client(programs, directory)
+        up = ("up", "--detach", "--nodes=3", "--data=cluster")
+        client.run(*up)
+        try:
+            run = Run(client, program)
+            run.await_progress(1)
+            client.run("down")
+            client.run(*up)
+            run.finish()
+        finally:
+            client.attempt("down", "--all")

@@ -1,14 +1,7 @@
-"""PyTorch and GROMACS reach the state of an uninterrupted run through each kind of fault. They need Debian's python3-torch and gromacs."""
+"""Jobs of PyTorch and GROMACS, which must reach the state of an uninterrupted run. They need Debian's python3-torch and gromacs."""
 
-import shutil
-import subprocess
-import time
-
-import pytest
-from cluster import Client, until, workspace
+from cluster import until
 from test_chains import shell
-
-pytestmark = pytest.mark.long
 
 TRAINING = """
 import hashlib, os, signal, sys, time, torch
@@ -52,13 +45,6 @@ PROGRAMS = {
 }
 
 
-@pytest.fixture(params=PROGRAMS)
-def program(request):
-    if not shutil.which("gmx") or subprocess.run(["/usr/bin/python3", "-c", "import torch"], check=False).returncode != 0:
-        pytest.skip("python3-torch or gromacs is not installed")
-    return PROGRAMS[request.param]
-
-
 class Run:
     def __init__(self, client, program):
         file, leaf, preparation = program
@@ -80,34 +66,3 @@ class Run:
         done = self.client.attempt("gather", "attach", "j", "--out=out", seconds=600)
         assert (done.returncode, done.stdout) == (0, self.expected) and "warning" not in done.stderr, done.stderr
         shell(self.client, "cmp out/final serial/final")
-
-
-def test_a_power_cut_a_drain_and_a_lost_root(new_cluster, program):
-    with new_cluster(3, "--cores=1", hosts=True) as cluster:
-        run = Run(cluster.client(), program)
-        host = run.await_progress(1)
-        run.client = cluster.client(cluster.others(host))
-        cut = time.monotonic()
-        cluster.power_off(host)
-        other = run.await_progress(2)
-        print(f"the next attempt has stored {time.monotonic() - cut:.0f} s after the power cut")
-        cluster.power_on(host)
-        run.client.run("drain", other)
-        run.await_progress(3)
-        run.client.run("delete", "pod", "gather-j-root")
-        run.finish()
-
-
-def test_down_and_up(programs, program):
-    with workspace() as directory:
-        client = Client(programs, directory)
-        up = ("up", "--detach", "--nodes=3", "--data=cluster")
-        client.run(*up)
-        try:
-            run = Run(client, program)
-            run.await_progress(1)
-            client.run("down")
-            client.run(*up)
-            run.finish()
-        finally:
-            client.attempt("down", "--all")
