@@ -250,7 +250,7 @@ extension Integration {
                     head -c 34000000 /dev/zero > model
                     coterie scatter --file model --index 8 --parallel 4 --copies 1 --leaf 'echo $COTERIE_NODE' | uniq -c | xargs
                     fails --file model --index 1 --copies 1 --on disk=small --leaf true
-                    grep -c 'n1: the files take 33 MiB, and its budget is 32 MiB' said
+                    grep -c 'no node has room .*: n1: the files take 33 MiB, and its budget is 32 MiB' said
                     """#, prints: "8 n0\n1\n")
             }
         }
