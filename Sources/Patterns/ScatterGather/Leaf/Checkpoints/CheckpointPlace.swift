@@ -5,7 +5,8 @@ import Glibc
 import JobFiles
 import Model
 
-/// Sendable, because one thread at a time uses it.
+/// The place is Sendable without a lock, because a leaf runs one attempt at a time, and awaits ``prepare()``, the only call
+/// that it makes on another thread.
 final class CheckpointPlace: @unchecked Sendable {
     /// Relative to the working directory.
     let path: String
