@@ -4,6 +4,7 @@
 import Model
 import Queues
 import Scheduling
+import Wire
 
 extension PodRecord {
     /// The number of a container by its place in the pod, init containers first.

@@ -9,6 +9,7 @@ import NodeCore
 import NodeFiles
 import Security
 import Transport
+import Wire
 
 /// The journal, owned by the storage thread.
 ///

@@ -6,6 +6,7 @@ import Model
 import NodeCore
 import Testing
 import Transport
+import Wire
 
 @testable import Node
 @testable import NodeFiles
