@@ -18,6 +18,12 @@ extension StateCommand {
     /// The lowest feature level at which the log may contain this command.
     public var neededLevel: Int {
         switch self {
+        case .scheduling(.workload(.judge)): FeatureLevel.rolloutVerdicts
+        case .scheduling(.workload(.apply(let definition))) where definition.hasRolloutTimes:
+            FeatureLevel.rolloutVerdicts
+        case .scheduling(.report(let reports))
+        where reports.contains { $0.status.recordedFindings.notices.contains { $0.kind == .failingJobs } }:
+            FeatureLevel.rolloutVerdicts
         case .scheduling(.report(let reports)) where reports.contains { $0.confirmedUpdate != nil }:
             FeatureLevel.confirmedUpdates
         case _ where withoutCauses != nil: FeatureLevel.causes

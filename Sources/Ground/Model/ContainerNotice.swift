@@ -30,6 +30,8 @@ public struct ContainerNotice: Hashable, Sendable, CustomStringConvertible {
         case partialAnswers
         /// The root of a scatter job has a shard that runs far longer than the others did.
         case slowShard
+        /// No queue job has succeeded in a pod since it got its containers, and some have failed.
+        case failingJobs
 
         public var text: String {
             switch self {
@@ -50,6 +52,7 @@ public struct ContainerNotice: Hashable, Sendable, CustomStringConvertible {
             case .cannotCampaign: "cannot campaign"
             case .partialAnswers: "gives partial answers"
             case .slowShard: "has a slow shard"
+            case .failingJobs: "has only failed jobs"
             }
         }
     }

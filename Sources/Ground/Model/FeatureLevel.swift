@@ -147,4 +147,6 @@ public enum FeatureLevel {
     public static let checkpoints: Int = 7
     /// A running job can be updated, and a retry can settle for the results that it has.
     public static let jobUpdates: Int = 7
+    /// Workloads record their changes with a verdict, and have `minReadySeconds` and `progressDeadlineSeconds`.
+    public static let rolloutVerdicts: Int = 7
 }

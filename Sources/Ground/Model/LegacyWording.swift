@@ -93,7 +93,7 @@ public enum LegacyWording {
         ("cannot convert", .cannotConvert), ("cannot verify", .cannotVerify), ("is held at its CPU limit", .throttled),
         ("has lost lines", .lostLines), ("has no master", .noMaster), ("cannot take jobs", .cannotWork),
         ("cannot campaign", .cannotCampaign), ("gives partial answers", .partialAnswers),
-        ("has a slow shard", .slowShard),
+        ("has a slow shard", .slowShard), ("has only failed jobs", .failingJobs),
     ]
 
     /// Parses one notice. Works on bytes, because a combining character in a text would merge with the separator before

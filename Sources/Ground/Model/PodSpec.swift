@@ -196,6 +196,9 @@ public enum PullPolicy: String, Sendable, CaseIterable {
 }
 
 public struct ContainerSpec: Hashable, Sendable {
+    /// Where a log sidecar with an image of its own has a directory that outlasts its runs.
+    public static let sidecarDirectory: String = "/.coterie-sidecar"
+
     public var name: String
     /// `localhost/host` is the file system of the host, read-only. Any other value is an ``ImageReference``.
     public var image: String
@@ -306,7 +309,7 @@ public struct Volume: Hashable, Sendable {
     }
 
     /// The same volume without the files that come from ConfigMaps and Secrets.
-    fileprivate var withoutFiles: Volume {
+    public var withoutFiles: Volume {
         var volume = self
         volume.source = source.changingFiles { _, _ in [:] }
         return volume

@@ -98,6 +98,8 @@ final class SimulatedPods {
             try checkLease(key)
             if pods[key]?.isAlive(now: now) == true { pods[key]?.lease = end }
         case .drain: pods[key]?.drain(now: now)
+        // Simulated pods have neither jobs nor connections. Their wait for jobs ends with the grace period.
+        case .finishJobs, .setBroken: break
         case .reopen:
             pods[key]?.drainedAt = nil
             pods[key]?.isDrained = false

@@ -64,7 +64,8 @@ extension World {
         case 1: template.initContainers[0].image = image
         default: if present != nil { template.initContainers[0].image = SimulatedPod.brokenImage }
         }
-        let definition = WorkloadDefinition(id: id, replicas: 3, template: template, maxUnavailable: .pods(1))
+        var definition = WorkloadDefinition(id: id, replicas: 3, template: template, maxUnavailable: .pods(1))
+        if client.index % 4 == 1 { (definition.minReadySeconds, definition.progressDeadlineSeconds) = (2, 5) }
         ask(client, .scheduling(.workload(.apply(definition)))) { _ in }
     }
 

@@ -246,6 +246,13 @@ public struct LeaseMachine: Sendable {
         return entry.holder?.info["pod"]
     }
 
+    /// The command that makes the leader of an election resign; nil if it has none, or is resigning already.
+    public func resignation(_ election: String) -> LeaseCommand? {
+        let key: String = LeaseMachine.electionPrefix + election
+        guard let entry = entries[key], entry.holder != nil, !entry.isRevoked else { return nil }
+        return .revoke(key: key, token: entry.token)
+    }
+
     public func isFree(_ key: String) -> Bool { entries[key]?.holder == nil }
 
     /// Whether an acquire by this holder would have to wait.

@@ -23,13 +23,14 @@ extension PodSpec {
         return Set(probed.filter { declared == "true" || $0.readinessProbe?.action.asks(port) == true }.map(\.name))
     }
 
-    public func leads(_ holders: ElectionHolders) -> Bool {
-        elector?.value(of: "--election").flatMap { holders(expandReferences($0, [:])) } == name
-    }
+    var hasElector: Bool { elector != nil }
+    var election: String? { elector?.value(of: "--election").map { expandReferences($0, [:]) } }
+
+    public func leads(_ holders: ElectionHolders) -> Bool { election.flatMap(holders) == name }
 }
 
 extension Probe.Action {
-    fileprivate func asks(_ wanted: UInt16?) -> Bool {
+    func asks(_ wanted: UInt16?) -> Bool {
         guard let wanted else { return false }
         switch self {
         case .http(_, let port, _): return port == wanted

@@ -24,13 +24,46 @@ extension PodRecord {
 
     /// Whether a Service leads to the pod at least if no other pod ``serves``. The pod's node holds new connections back
     /// while it replaces a sidecar, so that they are late instead of refused.
-    package var mayServe: Bool { isReady || isUpdating(withReady: spec.containers) }
+    package var mayServe: Bool { isReady || isUpdating(withReady: spec.application.map { [$0] } ?? []) }
 
     private func isUpdating(withReady containers: [ContainerSpec]) -> Bool {
-        guard pendingUpdate != nil, !shouldStop, status.phase == .running else { return false }
-        let needed: [String] = containers.filter(\.mayCarryRequests).map(\.name)
-        return status.containers.contains(where: \.ready)
-            && status.containers.allSatisfy { $0.ready || $0.isDoneInit || !needed.contains($0.name) }
+        guard !shouldStop, status.phase == .running else { return false }
+        let unready: [ContainerStatus] = status.containers.filter { !$0.ready && !$0.isDoneInit }
+        // A log sidecar or adapter that fails after its update was confirmed does not cut the pod off either.
+        guard pendingUpdate != nil || unready.allSatisfy({ $0.updateCount > 0 }) else { return false }
+        let needed: [String] = (pendingUpdate == nil ? spec.allContainers : containers).filter(\.mayCarryRequests)
+            .map(\.name)
+        return status.containers.contains(where: \.ready) && !unready.contains { needed.contains($0.name) }
+    }
+
+    /// Whether an entry of `containers` that declares or probes this port is not ready. It is then no sidecar for that
+    /// port, wherever it stands in the list.
+    func isUnready(on port: UInt16) -> Bool {
+        spec.containers.contains { container in
+            let probe: Probe.Action? = container.readinessProbe?.action
+            return
+                (container.ports.contains { $0.port == port } || probe == .tcp(port: port) || probe?.asks(port) == true)
+                && status.containers.contains { $0.name == container.name && !$0.ready }
+        }
+    }
+}
+
+extension PodSpec {
+    /// The container for which the pod exists: its queue worker, or else the first entry of `containers` that is none of
+    /// Coterie's helpers. For connections and jobs, all others are its sidecars, in whichever list they stand.
+    package var application: ContainerSpec? {
+        containers.first { $0.suppliedCommand == "worker" }
+            ?? containers.first { !["ambassador", "elector", "sidecar", "adapter"].contains($0.suppliedCommand) }
+            ?? containers.first(where: \.mayCarryRequests)
+    }
+
+    /// Whether one of the replaced containers may be a sidecar that is ready merely because it runs. That is also so for
+    /// the application beside an unchanged main container, because the order of the two is only a convention.
+    package func hasUncheckedSidecar(among replaced: Set<String>) -> Bool {
+        let isAllNew: Bool = replaced.isSuperset(of: containers.filter(\.mayCarryRequests).map(\.name))
+        return (isAllNew ? initContainers : allContainers).contains {
+            replaced.contains($0.name) && $0.startupProbe == nil && $0.readinessProbe == nil && !$0.isSuppliedAmbassador
+        }
     }
 }
 
@@ -40,6 +73,8 @@ extension ContainerSpec {
         let words: [String] = command + arguments
         return words.first?.split(separator: "/").last == "coterie" ? words.dropFirst().first : nil
     }
+
+    package var isSuppliedAmbassador: Bool { suppliedCommand == "ambassador" }
 
     /// False for Coterie's log sidecar and adapter, which only read what the application has written.
     package var mayCarryRequests: Bool { !["sidecar", "adapter"].contains(suppliedCommand) }

@@ -371,6 +371,8 @@ extension PodRecord {
     private static let causesBit: UInt8 = 0x80
     /// Another flag in that byte. If it is set, `pendingUpdate` follows.
     private static let updateBit: UInt8 = 0x40
+    /// The flag in that byte for `isLost`.
+    private static let lostBit: UInt8 = 0x20
 
     func encode(into writer: inout ByteWriter) {
         spec.encode(into: &writer)
@@ -385,7 +387,8 @@ extension PodRecord {
         // that knows workloads can read it.
         let movement: UInt8 = moving ? 1 : leaving ? 2 : 0
         let update: UInt8 = pendingUpdate == nil ? 0 : PodRecord.updateBit
-        writer.u8(movement | update | (pendingCauses.isEmpty ? 0 : PodRecord.causesBit))
+        let lost: UInt8 = isLost ? PodRecord.lostBit : 0
+        writer.u8(movement | update | lost | (pendingCauses.isEmpty ? 0 : PodRecord.causesBit))
         if let pendingUpdate { writer.varint(pendingUpdate) }
         writer.varint(createdMilliseconds)
         writer.strings(pendingReasons)
@@ -402,7 +405,8 @@ extension PodRecord {
         let at = reader.position
         let flags: UInt8 = try reader.u8()
         if flags & PodRecord.updateBit != 0 { pendingUpdate = try reader.varint() }
-        switch flags & ~(PodRecord.causesBit | PodRecord.updateBit) {
+        isLost = flags & PodRecord.lostBit != 0
+        switch flags & ~(PodRecord.causesBit | PodRecord.updateBit | PodRecord.lostBit) {
         case 0: break
         case 1: moving = true
         case 2: leaving = true
@@ -455,6 +459,8 @@ extension SchedulingMachine {
     /// This version is written only if a workload has unsent logs or a node has marks (``NodeMark``). Both come after
     /// the awaited nodes, which are optional from this version on.
     private static let versionWithUnsentLogs: UInt8 = 10
+    /// This version is written only if a workload has recorded a change. The histories come after the marks.
+    private static let versionWithHistories: UInt8 = 11
 
     public func encode(into writer: inout ByteWriter) {
         // Write the lowest version that can hold the state, so that earlier builds can read the snapshot whenever
@@ -470,6 +476,7 @@ extension SchedulingMachine {
         if podNetwork != nil { version = SchedulingMachine.versionWithAddresses }
         if volumeClaims.awaited != nil { version = SchedulingMachine.versionWithAwaitedNodes }
         if hasUnsentLogs || !marks.isEmpty { version = SchedulingMachine.versionWithUnsentLogs }
+        if hasHistories { version = SchedulingMachine.versionWithHistories }
         writer.u8(version)
         writer.varint(lastUID)
         let pods = pods
@@ -500,13 +507,14 @@ extension SchedulingMachine {
         guard version >= SchedulingMachine.versionWithUnsentLogs else { return }
         encodeUnsentLogs(into: &writer)
         encodeMarks(into: &writer)
+        if version >= SchedulingMachine.versionWithHistories { encodeHistories(into: &writer) }
     }
 
     public init(decoding reader: inout ByteReader) throws(WireError) {
         self.init()
         let start = reader.position
         let version = try reader.u8()
-        guard (1...SchedulingMachine.versionWithUnsentLogs).contains(version) else {
+        guard (1...SchedulingMachine.versionWithHistories).contains(version) else {
             throw .invalid(at: start, what: "version of scheduling")
         }
         lastUID = try reader.varint()
@@ -564,5 +572,6 @@ extension SchedulingMachine {
         guard version >= SchedulingMachine.versionWithUnsentLogs else { return }
         try decodeUnsentLogs(from: &reader)
         try decodeMarks(from: &reader)
+        if version >= SchedulingMachine.versionWithHistories { try decodeHistories(from: &reader) }
     }
 }

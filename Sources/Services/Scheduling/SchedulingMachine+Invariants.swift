@@ -11,6 +11,7 @@ extension SchedulingMachine {
             index.set(record, isPresent: true)
             precondition(record.node != nil || !record.shouldStop && !record.leaving, "only a node's pod is stopped")
         }
+        precondition(lostPods == nil, "lost pods return with the command that loses them")
         precondition(podIndex == index, "the indexes list the pods")
         precondition(podTable.allSatisfy { $0.key == $0.value.record.name })
         precondition(specBytes == podTable.values.reduce(0) { $0 + $1.bytes })
@@ -23,6 +24,9 @@ extension SchedulingMachine {
             precondition(workload.name == name && workload.earlier.count <= SchedulingLimits.earlierTemplates)
             precondition(
                 !workload.earlier.contains(workload.definition.template), "an earlier template differs from this one")
+            precondition(
+                workload.history.open != nil || workload.history.unprovenObjects.isEmpty,
+                "only an open rollout has values that are not proven")
         }
         for record in records where record.node != nil && !record.status.phase.isTerminal {
             for (name, _) in record.spec.volumeClaims {

@@ -249,6 +249,7 @@ extension SchedulingMachine {
 
     /// Makes the pod pending again, so that the scheduler places it again.
     mutating func unbind(_ name: String) {
+        if let pod = pod(named: name), shouldReturn(pod) { lostPods = (lostPods ?? []) + [pod] }
         change(name) {
             $0.node = nil
             $0.moving = false
@@ -300,6 +301,7 @@ extension SchedulingMachine {
 
     private mutating func remove(_ name: String) {
         guard let stored = podTable.removeValue(forKey: name) else { return }
+        if stored.record.isLost { lostPods = (lostPods ?? []) + [stored.record] }
         reindex(from: stored.record, to: nil)
         if let address = stored.record.address { podAddresses.remove(address.address) }
         specBytes -= stored.bytes

@@ -59,6 +59,7 @@ extension SchedulingMachine {
             }
         case .undo(let id):
             return change(id, if: \.isRollable) { record in
+                if let refusal = record.undoRefusal { return refusal }
                 if level >= FeatureLevel.currentConfigValues { dropEqualRevisions(of: &record) }
                 guard let template = record.earlier.last else {
                     return .notFound("earlier template of \(id.owner.text)")
@@ -83,6 +84,7 @@ extension SchedulingMachine {
                     ? setTemplate(refreshed(record.definition.template), of: &record) : nil
             }
         case .take(let step): return take(step, index: index, now: now, level: level)
+        case .judge(let id, let verdict, let step): return judge(id, verdict, step: step)
         case .adjust(let id, let replicas, let step):
             guard var record = workload(id), record.step == step, record.replicas != replicas else { return .unchanged }
             record.definition.replicas = replicas
@@ -117,6 +119,13 @@ extension SchedulingMachine {
             record.lastStart = max(present.lastStart, definition.seconds / 60)
         }
         if !definition.setsReplicas { record.definition.replicas = present.replicas }
+        // A verdict that other times have led to no longer holds.
+        if definition.minReadySeconds != present.definition.minReadySeconds
+            || definition.progressDeadlineSeconds != present.definition.progressDeadlineSeconds,
+            record.history.open?.verdict.state == .failed, record.pod(0) == present.pod(0)
+        {
+            record.history.conclude(RolloutVerdict(state: .progressing))
+        }
         if record == present { return .unchanged }
         if present.job != nil, !present.allows(record.definition) {
             return .refused(
@@ -209,12 +218,13 @@ extension SchedulingMachine {
         for name in step.deletes {
             guard let pod = podTable[name]?.record, pod.owner == owner, !pod.deleting else { continue }
             if isAvailable(pod) {
-                guard ready > record.promised else { continue }
+                guard ready > record.promised || pod.failsAllJobs else { continue }
                 ready -= 1
             }
             if let spec = record.successor(of: pod, level: level) {
                 replaceContainers(of: pod, spec, index: index, level: level)
             } else {
+                if pod.status.phase.isTerminal { markAsLost(name) }
                 _ = delete([name])
             }
             isTaken = true
@@ -275,6 +285,9 @@ extension WorkloadDefinition {
         guard maxSurge.isInRange && maxUnavailable.isInRange else {
             return "\(id.owner.text): maxSurge or maxUnavailable is out of range"
         }
+        guard (0...SchedulingLimits.rolloutSeconds).contains(minReadySeconds),
+            (1...SchedulingLimits.rolloutSeconds).contains(progressDeadlineSeconds ?? 1)
+        else { return "\(id.owner.text): minReadySeconds or progressDeadlineSeconds is out of range" }
         if let scaling, !scaling.isInRange { return "\(id.owner.text): the limits of its workers are out of range" }
         // Leave room for one more annotation and one more variable, which pods may get in addition to their template's.
         if template.annotations.count >= PodLimits.labels {

@@ -55,6 +55,9 @@ public struct SchedulingMachine: Sendable {
     var changed: Set<String> = []
     var changedGathers: Set<String> = []
     var haveWorkloadsChanged = false
+    var changedRollouts: Set<String> = []
+    /// The pods that the present command has lost, and that return at its end.
+    var lostPods: [PodRecord]?
     /// The next time at which a Job exceeds its deadline or is deleted automatically. This is log time, the replicated
     /// clock that advances only while there is a leader.
     public internal(set) var nextDeadline: UInt64?
@@ -124,14 +127,27 @@ public struct SchedulingMachine: Sendable {
 
     /// Applies one command. `index` is the command's position in the log and `now` the log time in milliseconds.
     /// `level` is the feature level of the cluster, which selects the rules. None of them ever decreases.
-    public mutating func apply(_ command: SchedulingCommand, index: UInt64, now: UInt64, level: Int = .max)
+    /// `wallTime` is the log's wall clock, in milliseconds since 1970.
+    public mutating func apply(
+        _ command: SchedulingCommand, index: UInt64, now: UInt64, level: Int = .max, wallTime: UInt64 = 0
+    ) -> SchedulingResult {
+        changeMark.advance()
+        let changeable = level >= FeatureLevel.rolloutVerdicts ? workloads(changeableBy: command) : []
+        let result: SchedulingResult = carryOut(command, index: index, now: now, level: level)
+        for (name, before) in changeable { recordChange(of: name, from: before, by: command, wallTime: wallTime) }
+        restoreLostPods(index: index, now: now)
+        return result
+    }
+
+    private mutating func carryOut(_ command: SchedulingCommand, index: UInt64, now: UInt64, level: Int)
         -> SchedulingResult
     {
-        changeMark.advance()
         switch command {
         case .createPods(let specs, let owner): return create(specs, owner, isApply: false, index: index, now: now)
         case .applyPods(let specs, let owner): return create(specs, owner, isApply: true, index: index, now: now)
-        case .deletePods(let names): return delete(names)
+        case .deletePods(let names):
+            if names.allSatisfy({ podTable[$0] != nil }) { for name in names { markAsLost(name) } }
+            return delete(names)
         case .deleteOwned(let owner):
             let owners = removeWorkload(of: owner)
             let names = (owners ?? [owner]).flatMap { pods(ownedBy: $0).map(\.name) }

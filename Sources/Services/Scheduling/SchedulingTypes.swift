@@ -52,6 +52,8 @@ public struct PodRecord: Hashable, Sendable {
     /// The pod's node is drained, and the pod keeps running until its workload can do without it. Then the workload
     /// replaces it.
     var leaving = false
+    /// The pod is being deleted, but not by its rollout, and so may return: see `ReturningPods.swift`.
+    var isLost: Bool = false
     /// When the pod was created, in log time: the replicated clock that advances only while there is a leader.
     public var createdMilliseconds: UInt64
     /// The reasons why the last attempt to place the pod failed.

@@ -145,7 +145,10 @@ extension SchedulingMachine {
     private func endpoints(
         of service: ServiceSpec, among pods: [PodRecord], _ address: (NodeID) -> SocketAddress?
     ) -> [JSONValue] {
-        let all: [PodRecord] = pods.filter { service.selects($0.spec) }
+        let all: [PodRecord] = pods.filter { pod in
+            service.selects(pod.spec)
+                && (pod.serves || !service.ports.compactMap { pod.spec.port($0.target) }.contains(where: pod.isUnready))
+        }
         // A node that is given up gets traffic only as a last resort. The pods of a headless Service are not
         // interchangeable, so all of them stay listed.
         let sound: [PodRecord] = all.filter { $0.node.map { has(.unreached, $0) } != true }
@@ -157,6 +160,23 @@ extension SchedulingMachine {
             }
             return .object(endpoint(pod, ports, address))
         }
+    }
+
+    /// The pod's ports for which each of its Services has another pod that serves.
+    public func replaceablePorts(of name: String, holders: ElectionHolders) -> Set<UInt16> {
+        guard let pod = pod(named: name) else { return [] }
+        let others: [PodRecord] = servingPods.filter { $0.name != name && $0.serves }
+        var (replaceable, needed): (Set<UInt16>, Set<UInt16>) = ([], [])
+        for service in services.map(\.spec) where !service.isHeadless && service.selects(pod.spec) {
+            let ports: [UInt16] = service.ports.compactMap { pod.spec.port($0.target) }
+            if others.contains(where: { service.selects($0.spec) && (!service.isForLeader || $0.spec.leads(holders)) })
+            {
+                replaceable.formUnion(ports)
+            } else {
+                needed.formUnion(ports)
+            }
+        }
+        return replaceable.subtracting(needed)
     }
 
     private func endpoint(_ pod: PodRecord, _ ports: [JSONValue], _ address: (NodeID) -> SocketAddress?) -> JSONMembers

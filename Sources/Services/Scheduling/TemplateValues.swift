@@ -67,37 +67,44 @@ extension SchedulingMachine {
     /// Returns to an earlier template, with the present values. Returns a refusal, or nil.
     func rollBack(_ record: inout WorkloadRecord, to earlier: PodSpec) -> SchedulingResult? {
         let template = refreshed(earlier)
-        let inUse = Set(record.definition.template.secretValues)
-        for value in template.secretValues
-        where !inUse.contains(value) && configTable[value.secret]?.object.data[value.key] == nil {
+        if let value = deletedSecret(in: template, besides: record.definition.template) {
             return .refused(
                 .conflict,
-                "that revision of \(record.id.owner.text) needs the key \(value.key) of \(value.secret), which was deleted",
+                "that revision of \(record.id.owner.text) needs the key \(value.key) of \(value.object), which was deleted",
                 hint: "apply the Secret with that key first")
         }
         record.change(template: template)
         return setTemplate(template, of: &record)
     }
+
+    /// A value of an earlier pod or template that must not return: its Secret or key was deleted, and the template in
+    /// force lacks it too.
+    func deletedSecret(in earlier: PodSpec, besides template: PodSpec) -> ConfigValue? {
+        let inUse: Set<ConfigValue> = Set(template.configValues)
+        return earlier.configValues.first {
+            $0.object.kind == .secret && !inUse.contains($0) && configTable[$0.object]?.object.data[$0.key] == nil
+        }
+    }
 }
 
-private struct SecretValue: Hashable {
-    var secret: ConfigReference
+struct ConfigValue: Hashable {
+    var object: ConfigReference
     var key: String
     var bytes: [UInt8]
 }
 
 extension PodSpec {
-    /// All values that the pod has from Secrets, in the same order on every node.
-    fileprivate var secretValues: [SecretValue] {
-        var values: [SecretValue] = []
+    /// All values that the pod has from ConfigMaps and Secrets, in the same order on every node.
+    var configValues: [ConfigValue] {
+        var values: [ConfigValue] = []
         for case .key(let key, let object, let value) in allContainers.flatMap(\.environment).map(\.value) {
-            values.append(SecretValue(secret: object, key: key, bytes: Array(value.utf8)))
+            values.append(ConfigValue(object: object, key: key, bytes: Array(value.utf8)))
         }
         for case .files(let files, let origin?) in volumes.flatMap(\.source.parts) {
             for (path, bytes) in files.sorted(by: { $0.key < $1.key }) {
-                values.append(SecretValue(secret: origin.object, key: origin.items[path] ?? path, bytes: bytes))
+                values.append(ConfigValue(object: origin.object, key: origin.items[path] ?? path, bytes: bytes))
             }
         }
-        return values.filter { $0.secret.kind == .secret }
+        return values
     }
 }

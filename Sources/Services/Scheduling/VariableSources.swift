@@ -49,6 +49,9 @@ struct VariableSources {
 
     var objects: [ConfigReference] { imports.map(\.object) + declared.compactMap(\.object) }
 
+    /// Whether the container has this variable whatever keys its ConfigMaps and Secrets have.
+    func requires(_ name: String) -> Bool { declared.contains { $0.name == name && $0.object == nil } }
+
     /// Recomputes a container's variables after the ConfigMap or Secret `changed` has changed, in the order that
     /// applying the manifest again would give. Values from other objects are kept, because the template may have newer
     /// ones than the stored objects. If a removed key had overridden a variable from another object, `stored` looks up

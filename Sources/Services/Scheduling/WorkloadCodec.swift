@@ -50,9 +50,13 @@ extension WorkloadDefinition {
         if setsReplicas { extras.insert(.setsReplicas) }
         if rules != .rolling { extras.insert(.rules) }
         if scaling != nil { extras.insert(.scaling) }
+        if hasRolloutTimes { extras.insert(.rolloutTimes) }
         writer.u8(extras.rawValue)
         if rules != .rolling { rules.encode(into: &writer) }
         scaling?.encode(into: &writer)
+        guard hasRolloutTimes else { return }
+        writer.natural(minReadySeconds)
+        writer.optional(progressDeadlineSeconds) { $0.natural($1) }
     }
 
     /// Flags at the end of the encoded definition: `setsReplicas`, and which optional parts follow.
@@ -61,6 +65,7 @@ extension WorkloadDefinition {
         static let setsReplicas = Extras(rawValue: 1)
         static let rules = Extras(rawValue: 2)
         static let scaling = Extras(rawValue: 4)
+        static let rolloutTimes = Extras(rawValue: 8)
     }
 
     fileprivate init(decoding reader: inout ByteReader) throws(WireError) {
@@ -70,10 +75,13 @@ extension WorkloadDefinition {
             maxSurge: try RollLimit(decoding: &reader), seconds: try reader.varint())
         let at = reader.position
         let extras = Extras(rawValue: try reader.u8())
-        guard extras.rawValue < 8 else { throw .invalid(at: at, what: "workload") }
+        guard extras.rawValue < 16 else { throw .invalid(at: at, what: "workload") }
         setsReplicas = extras.contains(.setsReplicas)
         if extras.contains(.rules) { rules = try WorkloadRules(decoding: &reader) }
         if extras.contains(.scaling) { scaling = try WorkerScaling(decoding: &reader) }
+        guard extras.contains(.rolloutTimes) else { return }
+        minReadySeconds = try reader.natural(max: SchedulingLimits.rolloutSeconds)
+        if try reader.bool() { progressDeadlineSeconds = try reader.natural(max: SchedulingLimits.rolloutSeconds) }
     }
 }
 
@@ -129,6 +137,11 @@ extension WorkloadCommand {
             writer.u8(9)
             id.encode(into: &writer)
             writer.varint(minute)
+        case .judge(let id, let verdict, let step):
+            writer.u8(10)
+            id.encode(into: &writer)
+            verdict.encode(into: &writer)
+            writer.varint(step)
         }
     }
 
@@ -155,6 +168,9 @@ extension WorkloadCommand {
                 try WorkloadID(decoding: &reader), replicas: try reader.natural(max: SchedulingLimits.replicas),
                 step: try reader.varint())
         case 9: self = .start(try WorkloadID(decoding: &reader), minute: try reader.varint())
+        case 10:
+            self = .judge(
+                try WorkloadID(decoding: &reader), try RolloutVerdict(decoding: &reader), step: try reader.varint())
         default: throw .invalid(at: at, what: "workload command")
         }
     }

@@ -27,9 +27,6 @@ public struct WorkloadSurroundings {
 
 /// The state of the controller, which only the leader keeps, in memory. A new leader begins with an empty state.
 public struct WorkloadController: Sendable {
-    /// A pod counts as ready once it has been ready for this long. Otherwise a program that fails right after its start
-    /// would count, and a bad template would replace all pods.
-    static let steadyTime = TimeSpan.seconds(1)
     /// An ended pod is replaced at once, but the next pod of that name not before this time has passed.
     static let replacementPause = TimeSpan.seconds(10)
     /// The pause before a Job tries again doubles with each failure, up to this.
@@ -44,10 +41,10 @@ public struct WorkloadController: Sendable {
 
     /// When the workers with these uids last had a job, if within ``idleTime``.
     private var busyAt: [UInt64: MonotonicTime] = [:]
-    /// Since when the pods with these uids have been ready. Nil before the first call of `commands`.
-    private var readySince: [UInt64: MonotonicTime]?
-    /// By name, the workloads that have no step until they or their pods change, with the uids of their ready pods.
-    private var settled: [String: (record: WorkloadRecord, pods: ChangeMark?, ready: [UInt64])] = [:]
+    /// By the workloads' names. Nil before the first call of `commands`.
+    private var rollouts: [String: RolloutWatch]?
+    /// By name, the workloads that have no step until they or their pods change.
+    private var settled: [String: (record: WorkloadRecord, pods: ChangeMark?)] = [:]
     /// Ended pods with these names are not replaced before these times.
     private var pausedUntil: [String: MonotonicTime] = [:]
     /// For each workload by name: its ``WorkloadRecord/step`` when the last command for it was proposed, and the time
@@ -59,6 +56,11 @@ public struct WorkloadController: Sendable {
     private var minute: UInt64?
 
     public init() {}
+
+    /// The pods that get a free lease before others, as of the last call of `commands`: see ``ElectionTrial``.
+    public private(set) var favouredPods: Set<String> = []
+    /// The elections whose leaders must resign, as of that call.
+    public private(set) var resignations: [String] = []
 
     /// The commands to propose now.
     public mutating func commands(
@@ -73,7 +75,7 @@ public struct WorkloadController: Sendable {
         settled = settled.filter { isUnchanged($0.key, in: scheduling) }
         let workloads = all.filter { settled[$0.name] == nil }
         let pods = Dictionary(workloads.map { ($0.id.owner, scheduling.pods(ownedBy: $0.id.owner)) }) { $1 }
-        let since = note(workloads.flatMap { pods[$0.id.owner] ?? [] }, now: now)
+        watch(workloads, pods, scheduling, surroundings, now: now)
         pausedUntil = pausedUntil.filter { $0.value > now }
         let paused = Set(pausedUntil.keys)
         busyAt = busyAt.filter { now - $0.value < WorkloadController.idleTime }
@@ -88,6 +90,8 @@ public struct WorkloadController: Sendable {
         var commands: [WorkloadCommand] = []
         for workload in workloads where proposed[workload.name]?.number != workload.step {
             var meetsStranger: Bool = false
+            let rollout: RolloutWatch = rollouts?[workload.name] ?? RolloutWatch()
+            let isCorrection: Bool = workload.history.open?.verdict.isInTrouble == false
             let sight = WorkloadSight(
                 pods: pods[workload.id.owner] ?? [], nodes: nodes,
                 isTaken: { name in
@@ -95,13 +99,15 @@ public struct WorkloadController: Sendable {
                     if pod.owner != workload.id.owner { meetsStranger = true }
                     return true
                 },
-                isSteady: { since[$0.uid].map { now - $0 >= WorkloadController.steadyTime } ?? false },
-                mayReplace: { !paused.contains($0.name) },
+                isSteady: rollout.counts,
+                mayReplace: { !paused.contains($0.name) || isCorrection && workload.isOutdated($0) },
                 work: { busyAt[$0.uid].map { $0 == now ? .busy : .betweenJobs } ?? .idle },
-                leads: { $0.spec.leads(surroundings.holders) })
+                isSpent: rollout.isSpent, spared: rollout.orders.spared)
             let command: WorkloadCommand
             if let number = number(for: workload, sight, surroundings, now: now), number != workload.replicas {
                 command = .adjust(workload.id, replicas: number, step: workload.step)
+            } else if let verdict = rollout.verdict, verdict != workload.history.open?.verdict {
+                command = .judge(workload.id, verdict, step: workload.step)
             } else if let minute, isNewMinute, workload.isAhead(ofMinute: minute) {
                 command = .start(workload.id, minute: minute)
             } else if let minute, isNewMinute, let due = workload.dueStart(at: minute, scheduling) {
@@ -127,11 +133,11 @@ public struct WorkloadController: Sendable {
         case .everyNode, .schedule: return
         case .rolling, .recreate, .ordered, .job: break
         }
-        let ready: [PodRecord] = sight.pods.filter { $0.isReady || $0.isStandby }
-        guard workload.id.kind != "WorkQueue", workload.definition.scaling == nil, ready.allSatisfy(sight.isSteady),
+        guard workload.id.kind != "WorkQueue", workload.definition.scaling == nil, workload.history.open == nil,
+            workload.job != nil || sight.pods.allSatisfy({ !$0.isUp || sight.isSteady($0) }),
             sight.pods.allSatisfy({ workload.matches($0) && sight.mayReplace($0) })
         else { return }
-        settled[workload.name] = (workload, scheduling.ownerMarks[workload.id.owner], ready.map(\.uid))
+        settled[workload.name] = (workload, scheduling.ownerMarks[workload.id.owner])
     }
 
     /// Stops the program if a workload that would be skipped has a step.
@@ -139,8 +145,7 @@ public struct WorkloadController: Sendable {
         for (name, seen) in settled where isUnchanged(name, in: scheduling) {
             let sight = WorkloadSight(
                 pods: scheduling.pods.filter { $0.owner == seen.record.id.owner }, nodes: [],
-                isTaken: { scheduling.pod(named: $0) != nil }, isSteady: { $0.isReady || $0.isStandby },
-                mayReplace: { _ in true }, work: { _ in .idle }, leads: { _ in false })
+                isTaken: { scheduling.pod(named: $0) != nil }, isSteady: \.isUp, mayReplace: { _ in true })
             precondition(WorkloadPlan.next(seen.record, sight) == nil, "a settled workload has no step")
         }
     }
@@ -150,17 +155,26 @@ public struct WorkloadController: Sendable {
         return scheduling.workloadTable[name] == seen.record && scheduling.ownerMarks[seen.record.id.owner] == seen.pods
     }
 
-    /// Notes which pods are ready. A new leader treats pods that are already ready as if they had been ready for
-    /// ``steadyTime``.
-    private mutating func note(_ pods: [PodRecord], now: MonotonicTime) -> [UInt64: MonotonicTime] {
-        let known = readySince
-        var since: [UInt64: MonotonicTime] = [:]
-        for uid in settled.values.flatMap(\.ready) { since[uid] = known?[uid] }
-        for pod in pods where pod.isReady || pod.isStandby {
-            since[pod.uid] = known.map { $0[pod.uid] ?? now } ?? now - WorkloadController.steadyTime
+    /// Shows each of these workloads' watches its pods.
+    private mutating func watch(
+        _ workloads: [WorkloadRecord], _ pods: [PodOwner: [PodRecord]], _ scheduling: SchedulingMachine,
+        _ surroundings: WorkloadSurroundings, now: MonotonicTime
+    ) {
+        let isNewLeader: Bool = rollouts == nil
+        var watches: [String: RolloutWatch] = (rollouts.take() ?? [:]).filter {
+            scheduling.workloadTable[$0.key] != nil
         }
-        readySince = since
-        return since
+        (favouredPods, resignations) = ([], [])
+        for workload in workloads where workload.definition.rules.isRollable {
+            var watch: RolloutWatch = watches.removeValue(forKey: workload.name) ?? RolloutWatch()
+            watch.observe(
+                workload, pods[workload.id.owner] ?? [], holders: surroundings.holders, isNewLeader: isNewLeader,
+                now: now)
+            favouredPods.formUnion(watch.orders.favoured)
+            if let election = watch.orders.resigning { resignations.append(election) }
+            watches[workload.name] = watch
+        }
+        rollouts = watches
     }
 
     /// Starts a back-off for each ended pod that the step deletes, so that the next pod of that name is not replaced at

@@ -19,6 +19,7 @@ extension SchedulingMachine {
     }
 
     /// The templates of a workload, the one in force first: `{"revisions":[{"revision","isCurrent","template"}]}`.
+    /// `changes` beside them lists what has replaced its pods, the latest first.
     public func historyDocument(_ record: WorkloadRecord, revision: (PodSpec) -> String) -> JSONValue {
         let templates = [record.definition.template] + record.earlier.reversed()
         let items = templates.enumerated().map { position, template -> JSONValue in
@@ -27,7 +28,7 @@ extension SchedulingMachine {
                 "template": record.templateDocument(template),
             ]
         }
-        return ["revisions": .array(items)]
+        return ["revisions": .array(items), "changes": record.changesDocument(revision: revision)]
     }
 
     private func workloadDocument(_ record: WorkloadRecord, _ pods: [PodRecord], _ revision: (PodSpec) -> String)
@@ -56,6 +57,7 @@ extension SchedulingMachine {
             "revision": .string(revision(definition.template)),
             "earlierRevisions": .array(record.earlier.map { .string(revision($0)) }), "waiting": .strings(waiting),
         ])
+        status.value("rollout", rolloutDocument(record, revision: revision))
         if !standby.isEmpty { status.value("standbyReplicas", JSONValue(standby.count)) }
         switch definition.rules {
         case .everyNode: status.value("desiredNumberScheduled", JSONValue(record.replicas))
@@ -77,7 +79,7 @@ extension SchedulingMachine {
         return [
             "apiVersion": .string(record.apiVersion), "kind": .string(definition.id.kind),
             "metadata": .object(metadata),
-            "spec": .object(record.specDocument), "status": .object(status),
+            "spec": .object(record.specDocument + record.rolloutTimes), "status": .object(status),
         ]
     }
 }
@@ -98,6 +100,13 @@ extension WorkloadRecord {
             "metadata": ["labels": JSONValue(pod.labels), "annotations": JSONValue(pod.annotations)],
             "spec": pod.document(withDefaults: true),
         ]
+    }
+
+    fileprivate var rolloutTimes: JSONMembers {
+        var members = JSONMembers()
+        if definition.minReadySeconds > 0 { members.value("minReadySeconds", JSONValue(definition.minReadySeconds)) }
+        members.value("progressDeadlineSeconds", definition.progressDeadlineSeconds.map { JSONValue($0) })
+        return members
     }
 
     /// What was asked for, in the form of the kind's manifest.

@@ -27,7 +27,7 @@ extension WorkloadPlan {
     ///   With `podManagementPolicy: Parallel` no pod waits for another.
     /// - A changed template replaces the pods one after another, the highest number first, down to `partition`.
     ///   Outdated pods that are not ready are deleted at once: so a corrected template replaces the pods of a bad one,
-    ///   which Kubernetes leaves to the operator.
+    ///   which Kubernetes leaves to the operator. They stay while the new template does not work either.
     static func ordered(_ workload: WorkloadRecord, _ rules: OrderedRules, _ sight: WorkloadSight) -> WorkloadStep {
         var step = step(workload)
         let pods = sight.pods.map { (number: workload.number(of: $0.name) ?? .max, pod: $0) }
@@ -53,7 +53,10 @@ extension WorkloadPlan {
         }
         guard step.isEmpty else { return step }
         let outdated = wanted.filter { $0.number >= rules.partition && !$0.pod.shouldStop && !workload.matches($0.pod) }
-        if let failing = outdated.last(where: { !sight.isSteady($0.pod) }) {
+        let spent: [String] = sight.spentPods(of: workload)
+        if let failing = outdated.last(where: {
+            !$0.pod.isUp && !workload.hasFaultyNewPod || spent.contains($0.pod.name)
+        }) {
             step.deletes = [failing.pod.name]
         } else if let next = outdated.last, wanted.allSatisfy({ sight.isSteady($0.pod) }) {
             step.deletes = [next.pod.name]
@@ -77,11 +80,15 @@ extension WorkloadPlan {
         }
         step.nodes = names.filter { !sight.isTaken(workload.pod(on: $0).name) }.sorted()
         let outdated = kept.filter { !workload.matches($0) }
-        step.deletes += outdated.filter { !sight.isSteady($0) }.map(\.name)
+        let spent: [String] = sight.spentPods(of: workload)
+        let failing: Set<String> = Set(
+            outdated.filter { !$0.isUp && !workload.hasFaultyNewPod || spent.contains($0.name) }.map(\.name))
+        step.deletes += failing.sorted()
         // Delete ready outdated pods only as long as the promised minimum of pods stays ready. So the roll-out waits
         // for new pods to become ready.
-        let spare = kept.count(where: sight.isSteady) - workload.promised
-        step.deletes += outdated.filter(sight.isSteady).prefix(max(0, spare)).map(\.name)
+        let steady: [PodRecord] = kept.filter { sight.isSteady($0) && !failing.contains($0.name) }
+        let spare = steady.count - workload.promised
+        step.deletes += steady.filter { !workload.matches($0) }.prefix(max(0, spare)).map(\.name)
         return step
     }
 

@@ -7,8 +7,9 @@
 // - No step leaves fewer ready pods than promised (`replicas - maxUnavailable`), so a template whose pods never become
 //   ready stops the roll-out while the old pods go on serving.
 // - Pods with higher numbers than wanted are deleted, the highest first, once enough others are ready.
-// - A pod that is the leader of an election is replaced last, so that the leadership can pass only to a new pod. A
-//   follower counts as ready if it is unready only because it is not the leader.
+// - Outdated pods that did not work when the change began are replaced first, and without waiting for new ones.
+// - A pod that is the leader of an election is replaced last, so that the leadership can pass only to a new pod; with
+//   `minReadySeconds`, see ``ElectionTrial``. A follower counts as ready if it is unready only because it is not the leader.
 // - Idle workers of a WorkQueue are deleted before busy ones. A busy worker whose number is above the wanted range
 //   stays in place of an idle one within the range, until it has been idle for a while.
 //
@@ -28,7 +29,10 @@ struct WorkloadSight {
     /// Whether an ended pod may be replaced now.
     var mayReplace: (PodRecord) -> Bool
     var work: (PodRecord) -> Work = { _ in .idle }
-    var leads: (PodRecord) -> Bool = { _ in false }
+    /// Whether an outdated pod did not work when the change began.
+    var isSpent: (PodRecord) -> Bool = { _ in false }
+    /// The outdated pods that must stay for now.
+    var spared: Set<String> = []
 
     /// Whether a pod of a WorkQueue has a job. Other pods count as idle.
     enum Work: Int { case idle, betweenJobs, busy }
@@ -74,20 +78,22 @@ struct WorkloadPlan {
 
     private static func rolling(_ workload: WorkloadRecord, _ sight: WorkloadSight) -> WorkloadStep {
         var plan = WorkloadPlan(workload)
-        for pod in sight.pods where !pod.deleting {
+        plan.step.deletes = sight.spentPods(of: workload)
+        let spent: Set<String> = Set(plan.step.deletes)
+        for pod in sight.pods where !pod.deleting && !spent.contains(pod.name) {
             if pod.status.phase.isTerminal {
                 if sight.mayReplace(pod) { plan.step.deletes.append(pod.name) }
                 continue
             }
             plan.pods.append(
                 Pod(
-                    name: pod.name, number: workload.number(of: pod.name) ?? .max, isReady: sight.isSteady(pod),
+                    name: pod.name, number: workload.number(of: pod.name) ?? .max,
+                    isReady: sight.isSteady(pod) && !sight.isSpent(pod),
                     isCurrent: workload.matches(pod), work: sight.work(pod)))
         }
         plan.pods.sort { $0.order < $1.order }
         if plan.pods.allSatisfy(\.isCurrent) { plan.keepBusyWorkers() }
-        let outdated = sight.pods.filter { !$0.status.phase.isTerminal && !workload.matches($0) }
-        plan.dismissOutdated(sparing: outdated.count > 1 ? outdated.first(where: sight.leads)?.name : nil)
+        plan.dismissOutdated(sparing: sight.spared)
         let rolling = plan.pods.count { !$0.isCurrent && $0.number < workload.replicas }
         plan.dismissSurplus(allowed: rolling > 0 ? workload.surge : 0)
         plan.create(surge: min(workload.surge, rolling), sight.isTaken)
@@ -109,9 +115,9 @@ struct WorkloadPlan {
 
     /// Deletes pods of earlier templates, those that are not ready first. A pod that is not ready may become ready soon,
     /// so each pod of the new template that is not ready yet keeps one of the old ones in place.
-    private mutating func dismissOutdated(sparing leader: String?) {
+    private mutating func dismissOutdated(sparing spared: Set<String>) {
         var count = pods.count - workload.promised - pods.count { $0.isCurrent && !$0.isReady }
-        for pod in pods where !pod.isCurrent && pod.name != leader && count > 0 {
+        for pod in pods where !pod.isCurrent && !spared.contains(pod.name) && count > 0 {
             if dismiss(pod) { count -= 1 }
         }
     }
@@ -159,5 +165,23 @@ struct WorkloadPlan {
             }
             number += 1
         }
+    }
+}
+
+extension WorkloadSight {
+    /// The spent pods that can go now, the highest number first. One that is ready between its crashes still serves, so it
+    /// goes only if enough others are ready. Those need not count yet.
+    func spentPods(of workload: WorkloadRecord) -> [String] {
+        var spare: Int = pods.count(where: \.isUp) - workload.promised
+        let spent: [PodRecord] = pods.filter { !$0.deleting && !$0.status.phase.isTerminal && isSpent($0) }
+        return spent.sorted {
+            (workload.number(of: $0.name) ?? 0, $0.name) > (workload.number(of: $1.name) ?? 0, $1.name)
+        }
+        .filter { pod in
+            guard pod.isUp else { return true }
+            guard spare > 0 || pod.failsAllJobs else { return false }
+            spare -= 1
+            return true
+        }.map(\.name)
     }
 }

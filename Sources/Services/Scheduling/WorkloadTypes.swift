@@ -15,6 +15,8 @@ extension SchedulingLimits {
     public static let jobsPerWorker = 1_000_000
     /// Total encoded size of the templates of all workloads.
     public static let templateBytes = 64 << 20
+    /// The highest `minReadySeconds` and `progressDeadlineSeconds`, as on Kubernetes.
+    public static let rolloutSeconds: Int = Int(Int32.max)
 }
 
 /// The kind and name of a workload. Two workloads never have the same name, even if their kinds differ, because their
@@ -81,6 +83,13 @@ public struct WorkloadDefinition: Hashable, Sendable {
     public var setsReplicas = true
     public var rules = WorkloadRules.rolling
     public var scaling: WorkerScaling?
+    /// How long a new pod must work before it counts for a rollout.
+    public var minReadySeconds: Int = 0
+    /// How long a rollout may make no progress before it has failed.
+    public var progressDeadlineSeconds: Int?
+
+    /// Whether one of these two is set, which needs feature level 7.
+    public var hasRolloutTimes: Bool { minReadySeconds > 0 || progressDeadlineSeconds != nil }
 
     /// The default limits are those of Kubernetes' Deployment.
     public init(
@@ -116,6 +125,7 @@ public struct WorkloadRecord: Hashable, Sendable {
     /// The last minute, counted from 1970, for which a CronJob has made a Job.
     public internal(set) var lastStart: UInt64 = 0
     public internal(set) var unsentLogs: UnsentLogs?
+    public internal(set) var history: WorkloadHistory = WorkloadHistory()
 
     init(_ definition: WorkloadDefinition) { self.definition = definition }
 
@@ -161,10 +171,12 @@ public struct WorkloadRecord: Hashable, Sendable {
     }
 
     /// Whether a pod is as it should be: made from the template in force, and on a node that is not drained.
-    func matches(_ record: PodRecord) -> Bool {
-        if record.leaving { return false }
-        if case .everyNode = definition.rules { return record.spec.nodeName.map { pod(on: $0) } == record.spec }
-        return (number(of: record.name).map { pod($0) } ?? pod(named: record.name)) == record.spec
+    func matches(_ record: PodRecord) -> Bool { !record.leaving && !isOutdated(record) }
+
+    /// Whether a pod was made from another template than the one in force.
+    func isOutdated(_ record: PodRecord) -> Bool {
+        if case .everyNode = definition.rules { return record.spec.nodeName.map { pod(on: $0) } != record.spec }
+        return (number(of: record.name).map { pod($0) } ?? pod(named: record.name)) != record.spec
     }
 
     /// The specification to which an outdated pod can be updated in place, by replacing only the containers that differ
@@ -270,6 +282,8 @@ public enum WorkloadCommand: Hashable, Sendable {
     /// Sent by the leader: a CronJob makes the Job of this minute, counted from 1970. Ignored if the CronJob has
     /// already run for this minute or a later one.
     case start(WorkloadID, minute: UInt64)
+    /// Sent by the leader: its verdict on the latest change. Ignored if the workload has changed since `step`.
+    case judge(WorkloadID, RolloutVerdict, step: UInt64)
 }
 
 extension PodRecord {

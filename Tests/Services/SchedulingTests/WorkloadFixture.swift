@@ -3,7 +3,8 @@ import Scheduling
 
 /// A workload `web` with a leader that plans and a node that runs its pods. Pods with the image `bad` never become ready,
 /// those with the image `done` fail at once, and
-/// those with the image `ok` succeed at once.
+/// those with the image `ok` succeed at once. Those with the image `late` restart every 3 s at first, those with `loop` are in a crash
+/// loop, and those with `jobs` fail all their queue jobs.
 struct WorkloadFixture {
     static let id = WorkloadID(kind: "Deployment", name: "web")
 
@@ -22,6 +23,8 @@ struct WorkloadFixture {
     var leader: String?
     var isOnlyLeaderReady = false
     var confirmsUpdates = true
+    /// How often the first container of each pod has crashed.
+    var crashes: [String: Int] = [:]
     var now = MonotonicTime(nanoseconds: 1_000_000_000_000)
     /// The lowest number of ready pods since the last call of ``settle(_:)``.
     private(set) var lowest = 0
@@ -89,7 +92,16 @@ struct WorkloadFixture {
     mutating func report(_ pod: PodRecord, _ phase: PodStatus.Phase, ready: Bool = true, gone: Bool = false) {
         guard let node = pod.node else { return }
         let containers = pod.spec.containers.map { ContainerStatus(name: $0.name, state: .running, ready: ready) }
-        let status = PodStatus(phase: phase, containers: containers)
+        var status = PodStatus(phase: phase, containers: containers)
+        status.containers[0].restartCount = crashes[pod.name] ?? 0
+        switch pod.spec.containers[0].image {
+        case "late" where world.now - pod.createdMilliseconds < 30_000:
+            status.containers[0].restartCount = Int(world.now - pod.createdMilliseconds) / 3_000
+        case "late", "loop":
+            (status.containers[0].state, status.containers[0].ready) = (.waiting(reason: "CrashLoopBackOff"), false)
+        case "jobs": status.add([ContainerNotice(container: "main", .failingJobs, "")])
+        default: break
+        }
         var report = PodReport(
             name: pod.name, uid: pod.uid, generation: pod.generation, node: node, status: status, gone: gone)
         if confirmsUpdates { report.confirmedUpdate = pod.pendingUpdate }

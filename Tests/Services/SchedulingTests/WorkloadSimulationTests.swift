@@ -21,7 +21,7 @@ import Wire
         mutating func change() {
             let id = WorkloadFixture.id
             switch pick(8) {
-            case 0, 1: web.apply(pick(8), image: ["v1", "v2", "v3", "bad", "done"][pick(5)])
+            case 0, 1: web.apply(pick(8), image: ["v1", "v2", "v3", "bad", "done", "late", "loop"][pick(7)])
             case 2, 3: web.world.apply(.workload(.scale(id, replicas: pick(9))))
             case 4: web.world.apply(.workload(.undo(id)))
             case 5: web.world.apply(.workload(.restart(id)))
@@ -75,6 +75,7 @@ import Wire
         var run = Run(generator: SeededGenerator(seed: seed))
         run.web.definition.rules =
             [.rolling, .rolling, .ordered(OrderedRules(isParallel: seed % 8 < 4)), .recreate][Int(seed % 4)]
+        if seed % 3 == 0 { (run.web.definition.minReadySeconds, run.web.definition.progressDeadlineSeconds) = (4, 8) }
         run.web.apply(3)
         for _ in 0..<1_500 {
             run.web.now = run.web.now + .milliseconds(Int64(run.pick(300)))
@@ -95,6 +96,9 @@ import Wire
         run.web.settle(300)
         #expect(run.web.outline == (0..<replicas).map { "\($0) last" }, "seed \(seed)")
         #expect(run.web.plan() == [], "seed \(seed)")
+        #expect(run.web.workload?.history.open == nil, "seed \(seed)")
+        var reader = ByteReader(SchedulingFixture.encoded(run.web.world.machine))
+        #expect(try SchedulingMachine(decoding: &reader).workloads == run.web.world.machine.workloads, "seed \(seed)")
     }
 
     @Test func commandsReadBack() throws {
@@ -103,6 +107,7 @@ import Wire
         seed.maxSurge = .pods(7)
         seed.maxUnavailable = .percent(100)
         seed.seconds = 1_797_495_845
+        (seed.minReadySeconds, seed.progressDeadlineSeconds) = (30, 600)
         seed.scaling = WorkerScaling(tube: "images", minimum: 1, maximum: 9, jobsPerWorker: 100)
         let schedule = try #require(CronSchedule("*/5 8-18 * * mon-fri"))
         let job = JobRules(parallelism: 3, backoffLimit: 0, isIndexed: true, deadlineSeconds: 60, keepSeconds: 0)

@@ -318,8 +318,9 @@ import Wire
         let document = web.world.machine.workloadDocument(record) { $0.containers[0].image }
         #expect(document["kind"] == "Deployment" && document["metadata"]?["name"] == "web")
         #expect(document["spec"]?["replicas"] == 3)
+        #expect(document["status"]?["rollout"]?["verdict"] == "progressing")
         #expect(
-            document["status"]?.text()
+            JSONValue.object(document["status"]?.objectValue?.filter { $0.key != "rollout" } ?? []).text()
                 == #"{"replicas":4,"readyReplicas":3,"updatedReplicas":0,"revision":"bad","earlierRevisions":["v1"],"waiting":["web-3: main is not ready"]}"#
         )
         let list = web.world.machine.workloadListDocument(kind: "Deployment") { _ in "" }
@@ -327,8 +328,10 @@ import Wire
         #expect(web.world.machine.workloadListDocument(kind: "Job") { _ in "" }["items"]?.arrayValue == [])
     }
 
-    @Test func snapshotsHaveWorkloadsAndThoseOfEarlierVersionsAreRead() throws {
+    @Test(arguments: [(6, SchedulingMachine.version), (7, 11)])
+    func snapshotsHaveWorkloadsAndThoseOfEarlierVersionsAreRead(level: Int, version: UInt8) throws {
         var web = Fixture()
+        web.world.level = level
         web.world.create("single")
         let before = SchedulingFixture.encoded(web.world.machine)
         #expect(before.first == 2, "without workloads, earlier versions can read it")
@@ -336,7 +339,7 @@ import Wire
         web.apply(2, image: "v2")
         web.world.apply(.workload(.restart(id)))
         let bytes = SchedulingFixture.encoded(web.world.machine)
-        #expect(bytes.first == SchedulingMachine.version)
+        #expect(bytes.first == version)
         for data in [before, bytes] {
             var reader = ByteReader(data)
             let machine = try SchedulingMachine(decoding: &reader)

@@ -1,0 +1,50 @@
+// While a rollout is stalled or has failed, its old pods do the work. One that is deleted, ends, or loses its node
+// therefore returns with the specification that it had, and not with the template that does not work. Only its Secrets
+// are the current ones, because an old value may have been revoked.
+import Model
+
+extension SchedulingMachine {
+    /// Whether the pod returns as it is, if it is lost now.
+    func shouldReturn(_ pod: PodRecord) -> Bool {
+        guard let record = workload(of: pod), record.isHalted, record.definition.rules != .recreate else {
+            return false
+        }
+        let isWanted: Bool =
+            record.definition.rules == .everyNode || record.number(of: pod.name) ?? .max < record.replicas
+        return isWanted && record.isOutdated(pod)
+    }
+
+    /// The workload to which a pod belongs.
+    public func workload(of pod: PodRecord) -> WorkloadRecord? {
+        guard case .pattern(let kind, let name) = pod.owner else { return nil }
+        return workload(WorkloadID(kind: kind, name: name))
+    }
+
+    /// Call it before deleting a pod for any other reason than its rollout.
+    mutating func markAsLost(_ name: String) {
+        guard let pod = pod(named: name), !pod.deleting, shouldReturn(pod) else { return }
+        change(name) { $0.isLost = true }
+    }
+
+    /// Replaces the pods that the last command has removed or taken from their nodes.
+    mutating func restoreLostPods(index: UInt64, now: UInt64) {
+        for lost in lostPods.take() ?? [] where shouldReturn(lost) {
+            guard let template = workload(of: lost)?.definition.template else { continue }
+            let secrets: [ConfigObject] = lost.spec.configReferences.filter { $0.kind == .secret }.compactMap(config)
+            let spec: PodSpec = secrets.reduce(lost.spec) { $0.updated(from: $1) }
+            let isAllowed: Bool = deletedSecret(in: spec, besides: template) == nil
+            if let present = pod(named: lost.name) {
+                guard present.isUnbound, present.spec != spec || !isAllowed else { continue }
+                _ = delete([lost.name])
+            }
+            guard isAllowed, case .success(let new) = plan([spec], lost.owner, isApply: false) else { continue }
+            insert(new, lost.owner, index: index, now: now)
+        }
+    }
+}
+
+extension WorkloadRecord {
+    /// Whether the rollout is stalled or has failed.
+    fileprivate var isHalted: Bool { history.open?.verdict.isInTrouble == true }
+    var hasFaultyNewPod: Bool { isHalted && history.open?.verdict.pod.isEmpty == false }
+}

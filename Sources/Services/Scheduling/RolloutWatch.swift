@@ -1,0 +1,144 @@
+// Follows the pods of one workload, and gives the verdict on its latest change.
+//
+//   progressing ◀──▶ stalled        a new pod has a fault
+//        ▲              │
+//        ├──────────▶ failed        no progress within `progressDeadlineSeconds`; a new leader has crashed; or, with
+//        ▼                          `minReadySeconds` and no deadline, a new pod keeps failing
+//     complete                      all pods are new, and count
+import Model
+
+struct RolloutWatch: Sendable {
+    /// Without a deadline, a pod must keep failing for `minReadySeconds`, and at least this long. What it depends on may
+    /// still be starting.
+    private static let shortestFailure: TimeSpan = .seconds(20)
+
+    private var watches: [UInt64: PodWatch] = [:]
+    /// The change that the following properties are about.
+    private var change: (number: UInt64, milliseconds: UInt64)?
+    private var trial: ElectionTrial = ElectionTrial()
+    /// The best that the rollout has reached so far. A pod that becomes ready again after each crash makes no progress.
+    private var mostCounted: Int = 0
+    private var records: [Int] = []
+    private var progressedAt: MonotonicTime = .zero
+    private var failingSince: MonotonicTime?
+    /// If old pods crash too, the cause lies outside the change.
+    private var hasOldPodCrashed: Bool = false
+
+    private(set) var orders: ElectionTrial.Orders = ElectionTrial.Orders()
+    /// Nil if the latest change has rolled out.
+    private(set) var verdict: RolloutVerdict?
+
+    func counts(_ pod: PodRecord) -> Bool { watches[pod.uid]?.counts ?? false }
+    func isSpent(_ pod: PodRecord) -> Bool { watches[pod.uid].map { $0.isSpent && !$0.isCurrent } ?? false }
+
+    /// - Parameter isNewLeader: whether another leader has watched the pods so far. Its verdict on the pods of an open
+    ///   rollout is lost, so they are watched again.
+    mutating func observe(
+        _ workload: WorkloadRecord, _ pods: [PodRecord], holders: ElectionHolders, isNewLeader: Bool, now: MonotonicTime
+    ) {
+        let open: WorkloadChange? = workload.history.open
+        let isNewChange: Bool =
+            open.map { $0.number != change?.number || $0.milliseconds != change?.milliseconds } ?? false
+        let previous: RolloutVerdict? = workload.history.changes.dropLast().last?.verdict
+        let guardsOldPods: Bool =
+            open != nil && !isNewChange && !hasOldPodCrashed && workload.minReadyTime > .zero
+            && !workload.history.isReturn
+            && pods.contains { pod in !pod.deleting && watches[pod.uid].map { !$0.isCurrent && !$0.isSpent } == true }
+        let seen: [(pod: PodRecord, watch: PodWatch)] = pods.map { pod in
+            var watch: PodWatch =
+                watches[pod.uid] ?? PodWatch(pod, isTrusted: isNewLeader && (open == nil || workload.isOutdated(pod)))
+            let hasCrashedAsLeader: Bool = watch.isCurrent && previous?.isLeaderCrash == true
+            watch.observe(pod, of: workload, guardsOldPods: guardsOldPods, now: now)
+            if isNewChange, !watch.isCurrent {
+                watch.isSpent =
+                    watch.isSpent || hasCrashedAsLeader || watch.fault?.what.isFailing == true
+                    || previous?.isInTrouble == true && !watch.hasCounted
+            }
+            if watch.isCurrent { watch.isSpent = false }
+            return (pod, watch)
+        }
+        watches = Dictionary(seen.map { ($0.pod.uid, $0.watch) }) { $1 }
+        hasOldPodCrashed =
+            !isNewChange
+            && (hasOldPodCrashed
+                || seen.contains { !$0.watch.isCurrent && !$0.watch.isSpent && $0.watch.hasJustCrashed })
+        if isNewChange, let open {
+            (change, trial, records, failingSince) = ((open.number, open.milliseconds), ElectionTrial(), [], nil)
+            mostCounted = seen.count { $0.watch.isCurrent && $0.pod.isUp && $0.watch.fault == nil }
+        }
+        let outdated = seen.filter { !$0.pod.status.phase.isTerminal && (!$0.watch.isCurrent || $0.pod.leaving) }
+        let leader: String? = open == nil && outdated.isEmpty ? nil : pods.first { $0.spec.leads(holders) }?.name
+        let trialOrders: ElectionTrial.Orders? = trial.observe(workload, seen, leader: leader, now: now)
+        // Otherwise the leader goes last, so that the leadership can pass only to a new pod.
+        orders = trialOrders ?? ElectionTrial.Orders(spared: outdated.count > 1 ? Set([leader].compactMap(\.self)) : [])
+        verdict = open.map { judge(workload, seen, after: $0.verdict, isOnTrial: trialOrders != nil, now: now) }
+    }
+
+    private mutating func judge(
+        _ workload: WorkloadRecord, _ all: [(pod: PodRecord, watch: PodWatch)], after last: RolloutVerdict,
+        isOnTrial: Bool, now: MonotonicTime
+    ) -> RolloutVerdict {
+        let living = all.filter { !$0.pod.deleting }
+        let new = living.filter(\.watch.isCurrent)
+        let counted: Int = new.count(where: \.watch.counts)
+        if counted == living.count, counted >= workload.replicas, new.isEmpty || new.contains(where: \.pod.isReady) {
+            return RolloutVerdict(state: .complete)
+        }
+        if last.isLeaderCrash, !trial.hasPassed { return last }
+        if let pod = trial.crashed, workload.minReadyTime > .zero {
+            return RolloutVerdict(state: .failed, reason: "\(pod) crashed as the leader", pod: pod, isLeaderCrash: true)
+        }
+        let hasAdvanced: Bool = counted > mostCounted || last.isLeaderCrash
+        if hasAdvanced { (mostCounted, failingSince) = (max(counted, mostCounted), nil) }
+        let faults = new.compactMap { pod, watch in watch.fault.map { (pod: pod.name, what: $0.what, since: $0.since) }
+        }
+        let reached: [Int] = [
+            mostCounted, new.count, new.count(where: \.pod.isUp), new.count - living.count, min(trial.tried.count, 1),
+        ]
+        let best: [Int] = records.isEmpty ? reached : zip(records, reached).map(max)
+        // The time that old pods take to finish their work is not held against the new ones.
+        if best != records || faults.isEmpty && all.contains(where: \.watch.isStopping) { progressedAt = now }
+        records = best
+        let isFailing: Bool = faults.contains(where: \.what.isFailing)
+        if isFailing { failingSince = failingSince ?? now }
+
+        var verdict = RolloutVerdict(state: .progressing)
+        if let fault = faults.first(where: { $0.pod == last.pod && last.isInTrouble })
+            ?? faults.first(where: { now - $0.since >= $0.what.patience })
+        {
+            verdict = RolloutVerdict(state: .stalled, reason: fault.what.text, pod: fault.pod)
+        } else if last.isInTrouble, !hasAdvanced, counted < max(new.count, 1) {
+            // A pod that crashes late looks sound between its crashes.
+            verdict = last
+        } else if isOnTrial, counted > 0 {
+            verdict.reason = "a new pod must lead for \(workload.minReadyTime)"
+        }
+        if last.state == .failed, !hasAdvanced, verdict.isInTrouble { return last }
+        if let deadline = workload.progressDeadline {
+            guard now - progressedAt >= deadline else { return verdict }
+            let waiting =
+                faults.first.map { ($0.pod, $0.what.text) }
+                ?? new.first { !$0.watch.counts }.map { ($0.pod.name, "\($0.pod.name) is not ready") }
+            let (pod, why) = verdict.isInTrouble ? (verdict.pod, verdict.reason) : waiting ?? ("", verdict.reason)
+            let reason: String = "no progress for \(deadline)" + (why.isEmpty ? "" : ": " + why)
+            return last.state == .failed ? last : RolloutVerdict(state: .failed, reason: reason, pod: pod)
+        }
+        // A first release has nothing to return to, and often waits for its neighbours.
+        if workload.minReadyTime > .zero, workload.history.provenShape != nil, isFailing, verdict.isInTrouble,
+            now - (failingSince ?? now) >= max(workload.minReadyTime, RolloutWatch.shortestFailure)
+        {
+            verdict.state = .failed
+        }
+        return verdict
+    }
+}
+
+extension WorkloadRecord {
+    var minReadyTime: TimeSpan { .seconds(Int64(definition.minReadySeconds)) }
+
+    /// Kubernetes refuses a deadline that no sound pod could meet. Here such a one begins after `minReadySeconds`.
+    fileprivate var progressDeadline: TimeSpan? {
+        let least: Int = definition.minReadySeconds
+        return definition.progressDeadlineSeconds.map { .seconds(Int64($0 > least ? $0 : $0 + least)) }
+    }
+}
