@@ -159,6 +159,16 @@ extension ClusterAPI {
         definition.maxSurge = RollLimit(text: workload.maxSurge) ?? definition.maxSurge
         definition.maxUnavailable = RollLimit(text: workload.maxUnavailable) ?? definition.maxUnavailable
         definition.scaling = workload.scaling
+        definition.minReadySeconds = workload.minReadySeconds
+        definition.progressDeadlineSeconds = workload.progressDeadlineSeconds
+        if definition.hasRolloutTimes,
+            try await client.query(.version)["usableFeatureLevel"]?.intValue ?? 0 < FeatureLevel.rolloutVerdicts
+        {
+            (definition.minReadySeconds, definition.progressDeadlineSeconds) = (0, nil)
+            onWarning(
+                "\(id.owner.text): minReadySeconds and progressDeadlineSeconds have no effect yet "
+                    + "(apply it again when the upgrade of the cluster is finished)")
+        }
         // Store the sources of `envFrom` and optional keys with the workload, so that its pods get keys that are added
         // later. That needs feature level 2.
         guard let sources = workload.variableSources else { return definition }
