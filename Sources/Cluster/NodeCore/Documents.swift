@@ -66,13 +66,14 @@ extension NodeCore {
             }
             return found(pod, "pod \(name)")
         case .workloads(let kind):
-            return .success(state.scheduling.workloadListDocument(kind: kind, revision: revision))
+            return .success(state.scheduling.workloadListDocument(kind: kind, revision: revisionName))
         case .workload(let kind, let name):
             let record: WorkloadRecord? = state.scheduling.listedWorkload(WorkloadID(kind: kind, name: name))
-            return found(record.map { state.scheduling.workloadDocument($0, revision: revision) }, "\(kind) \(name)")
+            return found(
+                record.map { state.scheduling.workloadDocument($0, revision: revisionName) }, "\(kind) \(name)")
         case .workloadHistory(let kind, let name):
             let record: WorkloadRecord? = state.scheduling.listedWorkload(WorkloadID(kind: kind, name: name))
-            return found(record.map { state.scheduling.historyDocument($0, revision: revision) }, "\(kind) \(name)")
+            return found(record.map { state.scheduling.historyDocument($0, revision: revisionName) }, "\(kind) \(name)")
         case .volumeClaims: return .success(state.scheduling.volumeClaimListDocument(node: nodeForPod))
         case .volumeClaim(let name):
             return found(state.scheduling.volumeClaimDocument(name, node: nodeForPod), "PersistentVolumeClaim \(name)")
@@ -117,9 +118,6 @@ extension NodeCore {
         case .podLog, .events: return .failure(CoterieError(.badInput, "\(query.path) can only be watched"))
         }
     }
-
-    /// The short name of a pod's template: equal templates have equal names, in every cluster and version.
-    private func revision(_ template: PodSpec) -> String { hexadecimal(stableHash(template.encoded)) }
 
     public func answerQuery(_ query: Query) -> ClientResponse {
         switch document(query) {
@@ -325,6 +323,11 @@ extension NodeCore {
     /// Whether a pod has won its leader election, as far as this node has applied the log.
     public func leads(_ pod: PodSpec) -> Bool { pod.leads(state.leases.podThatHolds) }
 
+    /// The ports of a pod for which each of its Services has another pod.
+    public func replaceablePorts(of pod: String) -> Set<UInt16> {
+        state.scheduling.replaceablePorts(of: pod, holders: state.leases.podThatHolds)
+    }
+
     /// The name of the CronJob to which a pod belongs, if any.
     public func cronJob(of pod: PodRecord) -> String? { state.scheduling.cronJob(of: pod) }
 
@@ -426,3 +429,6 @@ extension NodeCore {
         return state.queues.answer(query, node: node, now: queueTime)
     }
 }
+
+/// The short name of a pod's template: equal templates have equal names, in every cluster and version.
+func revisionName(_ template: PodSpec) -> String { hexadecimal(stableHash(template.encoded)) }

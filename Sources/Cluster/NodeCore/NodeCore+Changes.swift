@@ -82,6 +82,9 @@ extension NodeCore {
             changes.pods = true
             for name in pods { podEvent(name) }
         }
+        for workload in state.scheduling.takeChangedRollouts() {
+            effects.append(.event(NodeEvent(kind: "workload.change", subject: workload.changeEvent)))
+        }
         let gathers = state.scheduling.takeChangedGathers()
         // Schedule another run of the reconciler now. Its last run came before these entries were applied. It would not
         // notice them by itself, because this function clears the record of changes.

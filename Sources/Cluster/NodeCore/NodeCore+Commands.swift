@@ -54,6 +54,8 @@ extension NodeCore {
         for report in reports {
             let pod: PodRecord? = scatterJob(ofPod: report.name).flatMap { _ in state.scheduling.pod(named: report.name)
             }
+            if report.gone { forgetReserves(of: report.name) }
+            let report: PodReport = jobOutcomes.adding(to: report, isWatched: watchesJobs(of: report.name), now: now)
             podReports.add(report, dueAt: now + (pod.map { PodReportQueue.delay(of: report, jobPod: $0) } ?? .zero))
         }
         sendPodReports()
@@ -67,7 +69,7 @@ extension NodeCore {
     /// Cancels the commands and reads whose origin matches, because nobody waits for their results any more.
     mutating func cancel(_ matches: (CommandOrigin) -> Bool) {
         held.cancel(matches)
-        withheld.removeAll { matches($0.origin) }
+        podReserves.cancel(matches)
         router.cancel(surroundings.leader, matches)
         performRouted()
     }
@@ -101,6 +103,7 @@ extension NodeCore {
     }
 
     mutating func answer(_ origin: CommandOrigin, _ result: Result<StateResult, CoterieError>) {
+        if withholds(result, for: origin) { return }
         if traces.isOn, case .request(let id) = origin { traces.answered(id, now: now) }
         switch (origin, result) {
         case (.own, _): break

@@ -49,7 +49,8 @@ public struct NodeCore: Sendable {
     var orders = AdminRequests()
     var podReports = PodReportQueue()
     var held = HeldRequests()
-    var withheld: [WithheldReserve] = []
+    var podReserves: PodReserves = PodReserves()
+    var jobOutcomes: JobOutcomes = JobOutcomes()
     var logClock = LogClock()
     var realClock: RealClock
 
@@ -225,7 +226,8 @@ public struct NodeCore: Sendable {
         case .local(let id, let command, let authority): receive(command, local: id, authority)
         case .endWait(let id):
             router.endWait(of: .local(id), now: now)
-            for at in withheld.indices where withheld[at].origin == .local(id) { withheld[at].until = now }
+            podReserves.endWait(of: .local(id), now: now)
+        case .pauseReserves(let pod, let isPaused): pauseReserves(of: pod, isPaused)
         case .localRead(let id): startRead(.local(id))
         case .cancelLocal(let id): cancel { $0 == .local(id) }
         case .cancel(let id): cancel { $0 == .request(id) }
@@ -318,6 +320,7 @@ public struct NodeCore: Sendable {
         updateBootstrap()
         reconcile()
         settleWithheldReserves()
+        for report in jobOutcomes.takeNews(now: now) { podReports.add(report, dueAt: now) }
         // Applying an entry can wake waiting commands, which are proposed in the next round. The loop ends early when a
         // round applies nothing; eight rounds are a safety limit.
         for _ in 0..<8 {

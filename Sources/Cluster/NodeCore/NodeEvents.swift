@@ -85,6 +85,8 @@ public enum NodeInput: Sendable {
     case local(UInt64, ClientCommand, Authority = .queuePort)
     /// Ends the wait of a `local` command. It is answered with a job that it got meanwhile, or with nothing.
     case endWait(UInt64)
+    /// Withholds queue jobs from the pod of this name, or ends that.
+    case pauseReserves(pod: String, Bool)
     /// A linearizable read by the driver. Answered by `localReadReady`.
     case localRead(UInt64)
     case cancelLocal(UInt64)
@@ -174,7 +176,7 @@ public enum LogLevel: String, Sendable, Comparable, CaseIterable {
 /// An event for people and programs, shown by `coterie events`.
 public struct NodeEvent: Hashable, Sendable {
     /// `member.join`, `.suspect`, `.alive`, `.dead`, `.leave` or `.update`; `leader.change`, `voter.change`,
-    /// `pod.change`, `pod.evict`, `gather.change` or `election.change`.
+    /// `pod.change`, `pod.evict`, `workload.change`, `gather.change` or `election.change`.
     public var kind: String
     public var subject: JSONValue
 

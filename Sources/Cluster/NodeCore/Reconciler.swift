@@ -177,6 +177,7 @@ struct Reconciler: Sendable {
         effects += tendMarks(view).map { .submit(.scheduling($0)) }
         effects += clearLostPods(view).map { .submit($0) }
         effects += tendWorkloads(view).map { .submit(.scheduling(.workload($0))) }
+        effects += workloads.resignations.compactMap(view.leases.resignation).map { .submit(.lease($0)) }
         // Plan the scatter jobs before placing pods, because the plan decides which leaf pods may be placed.
         let scatterSteps: [StateCommand] = tendScatterJobs(view)
         let created: [PodRecord] = newPods(of: scatterSteps, at: view.gatheredCommands + effects.count, view)
@@ -510,7 +511,9 @@ extension NodeCore {
         checkWorkerKind()
         forgetContainerWorkers()
         guard tendPodNetwork() else { return reconciler.runSoon(now: now + .milliseconds(10)) }
-        for effect in housekeeping() {
+        let chores: [Reconciler.Effect] = housekeeping()
+        router.favour(reconciler.workloads.favouredPods)
+        for effect in chores {
             switch effect {
             case .submit(let command): submit(command)
             case .configure(let step): propose(step)

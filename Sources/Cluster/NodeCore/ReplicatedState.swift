@@ -165,7 +165,8 @@ struct ReplicatedState: Sendable {
         case .scheduling(let scheduling):
             result = .scheduling(
                 scatter.apply(onBehalfOf: scheduling, now: milliseconds)
-                    ?? self.scheduling.apply(scheduling, index: index, now: milliseconds, level: level))
+                    ?? self.scheduling.apply(
+                        scheduling, index: index, now: milliseconds, level: level, wallTime: queues.wallTime))
         case .scatter(let command):
             let isTaken = scheduling.gather(command.id) != nil
             do {

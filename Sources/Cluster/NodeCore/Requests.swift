@@ -84,8 +84,7 @@ extension NodeCore {
             startRead(.query(id, .ownGathers(filter)))
         case (.allowed, .query(let query), .query):
             if query.isLocal { effects.append(.respond(id, answerQuery(query))) } else { startRead(.query(id, query)) }
-        case (.allowed, _, .command(let command)) where isWithheld(command, from: authority):
-            withhold(command, origin: .request(id))
+        case (.allowed, _, .command(let command)) where withholds(command, from: authority, origin: .request(id)): break
         case (.allowed, _, .command(let command)): carryOut(.command(state.attributing(command, to: authority)), id)
         case (.allowed, _, _): carryOut(request, id)
         case (.unknownJob, .query(let query), .query): hold(.query(id, query, authority))
@@ -98,7 +97,7 @@ extension NodeCore {
         if authority == .queuePort { makeRoom(for: command.command) }
         let command = authority == .queuePort ? command : withoutDefaultTube(command, authority)
         switch judge(.command(command.command), by: authority, from: .local(id)) {
-        case .allowed where isWithheld(command, from: authority): withhold(command, origin: .local(id))
+        case .allowed where withholds(command, from: authority, origin: .local(id)): break
         case .allowed: submit(command, origin: .local(id))
         case .refused(let error): effects.append(.localResult(id, .failure(error)))
         case .unknownJob: hold(.local(id, command, authority))

@@ -94,9 +94,10 @@ extension SavedState {
     package func isRolledOut(_ id: WorkloadID) -> Bool {
         guard let workload = state.scheduling.workload(id) else { return true }
         let document = state.scheduling.workloadDocument(workload) { _ in "" }
-        return ["replicas", "readyReplicas", "updatedReplicas"].allSatisfy {
-            document["status"]?[$0] == document["spec"]?["replicas"]
-        }
+        return workload.history.open == nil
+            && ["replicas", "readyReplicas", "updatedReplicas"].allSatisfy {
+                document["status"]?[$0] == document["spec"]?["replicas"]
+            }
     }
 
     /// The memory that the jobs take, by the same estimate that a node uses.

@@ -365,7 +365,7 @@ public enum AccessTable {
         // These commands are internal: nodes send them about themselves, and the leader about nodes and workloads.
         case .bind, .explain, .report, .reportVolumes, .nodeGone, .nodeDown, .nodeSilent, .retire, .workload(.take),
             .workload(.adjust),
-            .workload(.start), .setPodNetwork:
+            .workload(.start), .workload(.judge), .setPodNetwork:
             .claims([.admin])
         }
     }

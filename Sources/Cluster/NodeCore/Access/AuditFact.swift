@@ -172,7 +172,7 @@ public struct AuditFact: Hashable, Sendable {
         case .workload(.undo(let id)), .workload(.revert(let id, _, _)): ("workload.undo", id.name, true)
         case .workload(.restart(let id)): ("workload.restart", id.name, true)
         case .bind, .explain, .report, .nodeGone, .nodeDown, .nodeSilent, .workload(.take), .workload(.adjust),
-            .workload(.start):
+            .workload(.start), .workload(.judge):
             ("pod.report", "", true)
         }
     }

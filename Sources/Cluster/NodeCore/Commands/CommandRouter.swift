@@ -311,6 +311,8 @@ struct CommandRouter: Sendable {
 
     mutating func leaseFreed(_ lease: String, now: MonotonicTime) { leading.leaseFreed(lease, now: now) }
 
+    mutating func favour(_ pods: Set<String>) { leading.favouredPods = pods }
+
     // MARK: - Frames from other nodes
 
     /// Handles a command that another node has forwarded in the belief that this node leads.

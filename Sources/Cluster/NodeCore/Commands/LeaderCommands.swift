@@ -53,6 +53,8 @@ struct LeaderCommands: Sendable {
     private(set) var gathered: GatheredCommands
     private(set) var parked = ParkedCommands()
     private(set) var leaseWaiters = LeaseWaiters()
+    /// The pods that get a free lease before those that have waited longer, during the rollout of an election.
+    var favouredPods: Set<String> = []
     /// Commands that other nodes forwarded before this leader was ready, oldest first. Those that need a ready leader
     /// stay here until then. The others are proposed at once.
     private var early: [Forwarded] = []
@@ -277,6 +279,11 @@ struct LeaderCommands: Sendable {
     /// two requests, the lease is kept free for that client instead.
     mutating func leaseFreed(_ lease: String, now: MonotonicTime) {
         let waiters = parked.all(forLease: lease).map { (since: held[$0.key]?.since ?? now, id: $0.id) }
+        let favoured = waiters.filter {
+            guard case .lease(.acquire(_, _, let info, _))? = parked.command($0.id) else { return false }
+            return info["pod"].map(favouredPods.contains) ?? false
+        }
+        if let first = favoured.min(by: { $0 < $1 }) { return wake(first.id) }
         guard let first = waiters.min(by: { $0 < $1 }) else { return }
         guard leaseWaiters.keep(lease, from: first.since, now: now) else { return wake(first.id) }
         parked.look(by: leaseWaiters.nextDeadline)

@@ -7,7 +7,7 @@ struct Problem: Sendable {
     /// The kinds are declared in the order in which problems are listed: a cause comes before its possible effects.
     enum Kind: String, CaseIterable, Sendable {
         case nodeDown, nodeUnreachable, nodeUnhealthy, wrongClock, noNftables, lostClaim, lostData, fewCopies
-        case restartingWorker
+        case restartingWorker, badRollout
         case outOfMemory, crashLoop, failingRequests, failingProbe, cannotStart, podFailed, jobFailed, cannotShip
         case unsentLogs, cannotConvert, noMaster, cannotCampaign, notDelivering, losingInput, emptyService
         case outdatedImage

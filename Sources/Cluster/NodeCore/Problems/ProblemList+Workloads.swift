@@ -45,8 +45,15 @@ extension ProblemList {
             let job: JobProgress? = state.scheduling.workload(id)?.job
             guard job?.state ?? .running == .running else { continue }
             // Crashed or failed pods of a running Job are no problem, because a Job is expected to retry.
-            let faults: [Fault] = pods.flatMap(faults).filter {
+            var faults: [Fault] = pods.flatMap(faults).filter {
                 job == nil || ![.crashLoop, .podFailed].contains($0.kind)
+            }
+            // After a change, the cause of a failing probe is more likely that change than the application.
+            if let record = state.scheduling.workload(id), troubledChange(of: record) != nil {
+                let advice: RolloutAdvice = record.advice(revision: revisionName)
+                for i in faults.indices where faults[i].kind == .failingProbe {
+                    (faults[i].remedy, faults[i].command) = (advice.remedy, advice.command)
+                }
             }
             for alike in Dictionary(grouping: faults, by: \.kind).values {
                 let count: String = pods.count > 1 ? " (\(min(alike.count, pods.count)) of \(pods.count) pods)" : ""

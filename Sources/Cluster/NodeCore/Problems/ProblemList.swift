@@ -41,7 +41,8 @@ struct ProblemList {
     /// programs raise alerts on the outer `total`.
     func document(mayRead: (Query) -> Bool) -> JSONValue {
         let fromState: [Problem] = [
-            nodeProblems, claimProblems, copyProblems, workloadProblems, serviceProblems, scatterProblems,
+            nodeProblems, claimProblems, copyProblems, rolloutProblems, workloadProblems, serviceProblems,
+            scatterProblems,
             queueProblems, strandedLogs, skippedRuns, workerProblems,
         ].flatMap { $0 }
         let all: [Problem] = (fromState + flowProblems(beside: fromState)).filter { mayRead($0.source) }

@@ -1,0 +1,122 @@
+// Tells the cluster when all queue jobs of a pod have failed, so that the pod does not count for its rollout. The node
+// sees the pod's queue commands, so this works for any worker, not only Coterie's own.
+import Model
+import Queues
+import Scheduling
+
+/// The outcomes of the jobs of this node's pods, since each pod got its present containers.
+struct JobOutcomes: Sendable {
+    /// With this many different jobs failed and none finished, the pod is at fault until one succeeds. Fewer may be bad
+    /// input, so they count only for `memory`.
+    private static let streak: Int = 3
+    private static let memory: TimeSpan = .seconds(5)
+    /// Jobs that had failed in other pods before are likely bad input, unless there are more than this. Then an earlier bad
+    /// release may have failed the whole backlog once.
+    private static let retryLimit: Int = 20
+
+    private struct Pod: Sendable {
+        /// The last report, as the pod's driver made it.
+        var report: PodReport
+        var hasSucceeded: Bool = false
+        var failed: Set<UInt64> = []
+        /// The first jobs that had failed before this pod got them.
+        var retried: Set<UInt64> = []
+        var failedAt: MonotonicTime = .zero
+        /// Why the first job failed.
+        var reason: String = ""
+        /// Whether the last report that the cluster got has the notice.
+        var isTold: Bool = false
+
+        func isFailing(now: MonotonicTime) -> Bool {
+            !hasSucceeded && !failed.isEmpty
+                && (failed.count >= JobOutcomes.streak || now - failedAt < JobOutcomes.memory)
+        }
+    }
+
+    private var pods: [String: Pod] = [:]
+    /// The pods whose notice may have to be raised or withdrawn.
+    private var doubted: Set<String> = []
+
+    /// Returns the report with the notice, if the pod has one.
+    /// - Parameter isWatched: whether the pod's workload has `minReadySeconds`.
+    mutating func adding(to report: PodReport, isWatched: Bool, now: MonotonicTime) -> PodReport {
+        let known: PodReport? = pods[report.name]?.report
+        // An earlier pod of this name may still be ending.
+        if let known, (report.uid, report.generation) < (known.uid, known.generation) { return report }
+        guard isWatched, !report.gone, !report.status.phase.isTerminal else {
+            pods[report.name] = nil
+            return report
+        }
+        if known?.uid != report.uid || known?.generation != report.generation
+            || known?.status.containers.map(\.updateCount) != report.status.containers.map(\.updateCount)
+        {
+            pods[report.name] = Pod(report: report)
+        }
+        pods[report.name]?.report = report
+        return tell(report.name, now: now) ?? report
+    }
+
+    /// Notes the jobs that a pod has reserved.
+    mutating func give(_ jobs: [ReservedJob], to name: String) {
+        guard var pod = pods[name], !pod.hasSucceeded else { return }
+        for job in jobs where (job.releases > 0 || job.buries > 0) && !pod.failed.contains(job.id) {
+            if pod.retried.count < JobOutcomes.retryLimit { pod.retried.insert(job.id) }
+        }
+        pods[name] = pod
+    }
+
+    /// Notes a queue command of a pod.
+    mutating func count(_ command: QueueCommand, of name: String, now: MonotonicTime) {
+        guard pods[name]?.hasSucceeded == false else { return }
+        switch command {
+        case .pipeline(let parts): for part in parts { count(part, of: name, now: now) }
+        case .delete, .complete: pods[name]?.hasSucceeded = true
+        case .fail(let id, _, let failure, _): fail(id, of: name, failure.reason, now: now)
+        case .bury(let id, _, _): fail(id, of: name, "it has buried job \(id)", now: now)
+        case .release(let id, _, _, _): fail(id, of: name, "it has released job \(id)", now: now)
+        case .giveBack(let id, _, _):
+            // The worker itself does not blame the job.
+            pods[name]?.retried.remove(id)
+            fail(id, of: name, "it could not start job \(id)", now: now)
+        default: break
+        }
+    }
+
+    private mutating func fail(_ id: UInt64, of name: String, _ reason: String, now: MonotonicTime) {
+        guard var pod = pods[name], !pod.retried.contains(id) else { return }
+        if pod.failed.isEmpty { pod.reason = reason }
+        if pod.failed.count < JobOutcomes.streak { pod.failed.insert(id) }
+        pod.failedAt = now
+        pods[name] = pod
+        doubted.insert(name)
+    }
+
+    /// The reports of the pods whose notice has begun or ended.
+    mutating func takeNews(now: MonotonicTime) -> [PodReport] {
+        guard !doubted.isEmpty else { return [] }
+        let changed: [String] = doubted.filter { name in pods[name].map { $0.isTold != $0.isFailing(now: now) } ?? false
+        }
+        .sorted()
+        doubted = doubted.filter { pods[$0]?.isFailing(now: now) == true }
+        return changed.compactMap { tell($0, now: now) }
+    }
+
+    private mutating func tell(_ name: String, now: MonotonicTime) -> PodReport? {
+        guard let pod = pods[name] else { return nil }
+        var report: PodReport = pod.report
+        pods[name]?.isTold = pod.isFailing(now: now)
+        guard pod.isFailing(now: now), let container = report.status.containers.first(where: { !$0.isInit }) else {
+            return report
+        }
+        let worker: String = report.status.containers.contains { $0.name == "worker" } ? "worker" : container.name
+        report.status.add([ContainerNotice(container: worker, .failingJobs, pod.reason)])
+        return report
+    }
+}
+
+extension NodeCore {
+    /// Whether the pod's jobs can keep it from counting. That implies feature level 7, which the notice needs.
+    func watchesJobs(of name: String) -> Bool {
+        state.scheduling.pod(named: name).flatMap(state.scheduling.workload(of:))?.definition.minReadySeconds ?? 0 > 0
+    }
+}
