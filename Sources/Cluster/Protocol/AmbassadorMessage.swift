@@ -21,6 +21,8 @@ public enum AmbassadorMessage: Hashable, Sendable {
     case drain(key: String)
     /// Ends a drain: the drained containers have been replaced, so the pod accepts connections again.
     case reopen(key: String)
+    /// Closes the open connections to a port of a pod that no longer works.
+    case disconnect(key: String, port: UInt16)
     /// A connection from the ambassador of another node, with the bytes that the agent has already read from it.
     case connection([UInt8])
     /// The agent has caught up with the cluster's state, so the ambassador should start watching the Services.
@@ -49,6 +51,7 @@ public enum AmbassadorMessage: Hashable, Sendable {
         case .podGone(let key): "pod-gone \(key)"
         case .drain(let key): "drain \(key)"
         case .reopen(let key): "reopen \(key)"
+        case .disconnect(let key, let port): "disconnect \(key) \(port)"
         case .drained(let key): "drained \(key)"
         case .connection(let bytes): "connection " + Base64.encode(bytes)
         case .follow: "follow"
@@ -82,6 +85,9 @@ public enum AmbassadorMessage: Hashable, Sendable {
         case ("pod-gone", 2): self = .podGone(key: parts[1])
         case ("drain", 2): self = .drain(key: parts[1])
         case ("reopen", 2): self = .reopen(key: parts[1])
+        case ("disconnect", 3):
+            guard let port = UInt16(parts[2]) else { return nil }
+            self = .disconnect(key: parts[1], port: port)
         case ("drained", 2): self = .drained(key: parts[1])
         case ("connection", 2):
             guard let bytes = Base64.decode(parts[1]) else { return nil }

@@ -296,6 +296,7 @@ public final class Agent {
         wireReaders()
         pods.onFailed = { [weak self] in self?.keepLogs(ofFailed: $0, in: $1) }
         pods.onUnsentLogs = { [weak self] in self?.keepLogs(of: $0, in: $1) }
+        pods.onCrashed = { [weak self] in self?.keepLogs(of: $0, in: $1) }
         clients.serve(streams: bound.streams)
         clients.serve(local: bound.local, owner: UInt32(geteuid()))
         queueServer.onInput = { [weak self] input in self?.input(input) }
@@ -323,6 +324,9 @@ public final class Agent {
         pods.secret = { [weak self] in self?.core.secret(named: $0) }
         pods.podNetwork = { [weak self] in self?.core.podNetwork }
         pods.services = { [weak self] in self?.core.services }
+        pods.listeners.replaceablePorts = { [weak self] in self?.core.replaceablePorts(of: $0) ?? [] }
+        pods.onPauseJobs = { [weak self] in self?.input(.pauseReserves(pod: $0, $1)) }
+        pods.hasJobs = { [weak self] in self?.core.hasJobs($0) ?? false }
         // Pods must not reach the ports of nodes. The core knows only the advertised ports, so add this node's bound
         // port, which may differ.
         pods.clusterPorts = { [weak self, port = socket.localAddress?.port ?? 0] in

@@ -36,6 +36,7 @@ package final class PodAgent {
     package let volumes: VolumeAgent
     package let images: ImageController
     package let listeners: ServiceProxy
+    private let jobs: JobDrains
 
     package var onReports: (([PodReport]) -> Void)?
     package var onConnection: ((String, ByteStream) -> Void)?
@@ -75,6 +76,12 @@ package final class PodAgent {
     package var onFailed: ((PodRecord, _ logs: String) -> Void)?
     /// Like `onFailed`, but for a pod that has stopped before its log sidecar had sent everything.
     package var onUnsentLogs: ((PodRecord, _ logs: String) -> Void)?
+    /// Like `onFailed`, but for a pod with a container that has crashed, when the pod stops or is updated in place.
+    package var onCrashed: ((PodRecord, _ logs: String) -> Void)?
+    /// Withholds queue jobs from the pod of this name, or ends that.
+    package var onPauseJobs: ((String, Bool) -> Void)?
+    /// Whether the pod of this name holds a queue job.
+    package var hasJobs: ((String) -> Bool)?
     /// The containers of a pod have begun to run.
     package var onStarted: ((_ key: String, PodRecord, _ logs: String) -> Void)?
     /// Called once, with the keys of the pods that the previous agent has left running.
@@ -91,6 +98,7 @@ package final class PodAgent {
         reporter = PodReporter(loop: loop)
         volumes = VolumeAgent(loop: loop, directory: directory)
         timer = LoopTimer(loop: loop)
+        jobs = JobDrains(loop: loop)
         listeners = ServiceProxy(loop: loop, options: options, directory: directory, address: address, keys: keys)
         images = ImageController(loop: loop, directory: directory, program: options.programs.coterie)
         self.options = PodRuntimeOptions(options, directory, address: address)
@@ -117,6 +125,8 @@ package final class PodAgent {
     /// Tests which sandbox the kernel supports. Pods start after the test.
     package func start() {
         reporter.onReports = { [weak self] in self?.onReports?($0) }
+        (jobs.onPause, jobs.hasJobs) = (onPauseJobs, hasJobs)
+        jobs.onFinished = { [weak self] in self?.input(.jobsFinished($0)) }
         if let refusal {
             onLog?(.warning, "no pods on this node: \(refusal)")
             return
@@ -204,8 +214,18 @@ package final class PodAgent {
             }
         case .setLease(let end): runtime?.setLease(key: key.text, until: end)
         case .drain(let spec): listeners.drain(key.text, spec) { [weak self] in self?.input(.drained(key)) }
-        case .reopen: listeners.reopen(key.text)
-        case .post(let event): runtime?.post(key: key.text, event)
+        case .finishJobs: jobs.begin(key)
+        case .reopen:
+            jobs.end(key)
+            listeners.reopen(key.text)
+        case .setBroken(let isBroken): listeners.setBroken(key, isBroken)
+        case .post(let event):
+            if case .change = event, runtime?.status(key: key.text)?.hasCrashed == true,
+                let record = machine.record(of: key), let logs = runtime?.logsDirectory(key: key.text)
+            {
+                onCrashed?(record, logs)
+            }
+            runtime?.post(key: key.text, event)
         case .forget:
             startedAt[key] = nil
             reporter.forget(key)
@@ -296,12 +316,16 @@ package final class PodAgent {
 
     private func gone(_ text: String) {
         guard hasTakenOver, let (key, pod) = observation(text) else { return }
+        listeners.setBroken(key, false)
         listeners.close(text)
+        jobs.end(key)
         if let record = machine.record(of: key) ?? lastRecord(of: key.name),
             let logs = runtime?.logsDirectory(key: text)
         {
             if !SidecarLoss.unsentLogs(pod.status, spec: record.spec).isEmpty {
                 onUnsentLogs?(record, logs)
+            } else if pod.status.hasCrashed, case .pattern = record.owner {
+                onCrashed?(record, logs)
             } else if pod.status.phase != .succeeded || runtime?.wasInterrupted(key: text) == true {
                 onFailed?(record, logs)
             }
@@ -318,6 +342,7 @@ package final class PodAgent {
     package func shutdown(keepingPods: Bool, then: @escaping () -> Void) {
         input(.shutdown)
         volumes.stop()
+        jobs.stop()
         images.stop()
         let areKept = keepingPods && options.outlivesAgent
         let finish = { [listeners] in
@@ -336,4 +361,11 @@ package final class PodAgent {
     package func hasProcesses(_ key: RunKey) -> Bool { machine.hasProcesses(key) }
     package var hasHandedBack: Bool { machine.hasHandedBack }
     package var hasUnsentReports: Bool { reporter.hasUnsent }
+}
+
+extension PodStatus {
+    /// Whether a container has been restarted for another reason than an update, or was to be.
+    fileprivate var hasCrashed: Bool {
+        containers.contains { $0.restartCount > $0.updateCount || $0.state == .waiting(reason: "CrashLoopBackOff") }
+    }
 }

@@ -8,6 +8,7 @@ import Glibc
 import Model
 import NodeCore
 import NodeFiles
+import PodCore
 import Pods
 import Protocol
 import Scheduling
@@ -16,7 +17,7 @@ import Security
 package final class ServiceProxy {
     /// Part of ``identity``. Raise it to make agents replace running ambassadors although the program's version stays
     /// the same.
-    private static let revision = 6
+    private static let revision = 7
 
     private let loop: EventLoop
     private let program: String
@@ -36,6 +37,8 @@ package final class ServiceProxy {
     private let external: ExternalHosts
     /// The callbacks to run when the ambassador has drained a pod's connections, by the pod's key.
     private var draining: [String: () -> Void] = [:]
+    /// The pods that an update has broken, with the ports whose connections they have lost already.
+    private var broken: [RunKey: Set<UInt16>] = [:]
     private var isAdopted = false
     private var hasBegun = false
     private var isCurrent = false
@@ -44,6 +47,8 @@ package final class ServiceProxy {
     weak var runtime: PodRuntime?
     package var onLog: ((LogLevel, String) -> Void)?
     package var onFlow: ((_ service: String, FlowAccount) -> Void)?
+    /// The ports of a pod for which each of its Services has another pod.
+    package var replaceablePorts: ((_ pod: String) -> Set<UInt16>)?
 
     init(loop: EventLoop, options: AgentOptions, directory: DataDirectory, address: SocketAddress, keys: Keyring) {
         self.loop = loop
@@ -77,6 +82,7 @@ package final class ServiceProxy {
         tellPods()
         if !self.isCurrent { ambassador?.send(AmbassadorMessage.follow.line) }
         self.isCurrent = true
+        disconnectBroken()
         let isNeeded =
             !names.services.isEmpty || runtime.needsClusterDNS || runtime.livingSpecs.contains { !$0.hostPorts.isEmpty }
         if isNeeded, ambassador == nil, !timer.isActive { start() }
@@ -113,6 +119,23 @@ package final class ServiceProxy {
     func reopen(_ key: String) {
         draining[key] = nil
         ambassador?.send(AmbassadorMessage.reopen(key: key).line)
+    }
+
+    /// A broken pod has left its Services, but clients that keep their connections would go on using it.
+    func setBroken(_ key: RunKey, _ isBroken: Bool) {
+        broken[key] = isBroken ? broken[key] ?? [] : nil
+        disconnectBroken()
+    }
+
+    /// Closes the connections to each port only once, because later ones are those that ask for this very pod.
+    private func disconnectBroken() {
+        guard isCurrent, isAdopted, let ambassador else { return }
+        for (key, closed) in broken {
+            for port in (replaceablePorts?(key.name) ?? []).subtracting(closed) {
+                broken[key]?.insert(port)
+                ambassador.send(AmbassadorMessage.disconnect(key: key.text, port: port).line)
+            }
+        }
     }
 
     /// Tells the ambassador to close its sockets for a pod that is gone. They would keep the pod's network namespace
@@ -227,6 +250,7 @@ package final class ServiceProxy {
         // Repeat the pending drain requests, because the previous ambassador does not finish them when it is replaced.
         for key in draining.keys { ambassador?.send(AmbassadorMessage.drain(key: key).line) }
         if isCurrent { ambassador?.send(AmbassadorMessage.follow.line) }
+        disconnectBroken()
         runtime?.openListeners(except: known) { [weak self] key, name, result in
             guard let self else { return }
             switch result {

@@ -18,6 +18,10 @@ final class PodListener {
     private struct Connection {
         /// Nil while the connection is being made.
         weak var stream: SecureStream?
+        /// Nil for a connection to a hostPort, which no other pod could take.
+        let port: UInt16?
+        /// When the connection is closed at the latest, if it is to be.
+        var closesAt: MonotonicTime?
     }
 
     /// The number of sockets that are requested in advance, so that a connection to the pod need not wait for one.
@@ -46,6 +50,7 @@ final class PodListener {
     private var nextConnection: UInt64 = 0
     private var lastUse = MonotonicTime.zero
     private let drainTimer: LoopTimer
+    private let disconnectTimer: LoopTimer
     /// The pod, or one of its main containers, is about to end.
     private(set) var isDraining = false
 
@@ -71,6 +76,7 @@ final class PodListener {
         self.address = address
         self.hasEgress = hasEgress
         drainTimer = LoopTimer(loop: loop)
+        disconnectTimer = LoopTimer(loop: loop)
         do throws(UVError) { self.maker = try DescriptorSocket(loop: loop, adopting: maker) } catch {
             Glibc.close(listener)
             throw error
@@ -116,11 +122,12 @@ final class PodListener {
 
     /// Connects to a port of the pod. `then` is called once, and never during this call.
     func connect(
-        to port: UInt16, from client: CIDR?, timeout: TimeSpan, then: @escaping (Result<SecureStream, UVError>) -> Void
+        to port: UInt16, from client: CIDR?, isHostPort: Bool = false, timeout: TimeSpan,
+        then: @escaping (Result<SecureStream, UVError>) -> Void
     ) {
         let number = nextConnection
         nextConnection += 1
-        connections[number] = Connection()
+        connections[number] = Connection(port: isHostPort ? nil : port)
         let notice = EndNotice { [weak self] in
             guard let self else { return }
             connections[number] = nil
@@ -156,6 +163,27 @@ final class PodListener {
         }
     }
 
+    /// Closes the open connections to a port, each after its next answer if that comes soon.
+    func disconnect(_ port: UInt16) {
+        for (number, connection) in connections where connection.port == port {
+            connections[number]?.closesAt = loop.now + PodListener.drainTime
+        }
+        disconnectTimer.start(every: .milliseconds(5)) { [weak self] in self?.closeDue() }
+        closeDue()
+    }
+
+    private func closeDue() {
+        for (number, connection) in connections {
+            guard let limit = connection.closesAt, let stream = connection.stream,
+                !stream.awaitsAnswer || loop.now >= limit
+            else { continue }
+            connections[number]?.closesAt = nil
+            // The relay takes this for the pod's own close, and passes it on after what the pod has sent.
+            if let descriptor = stream.stream.descriptor { shutdown(descriptor, Int32(SHUT_RDWR)) }
+        }
+        if connections.values.allSatisfy({ $0.closesAt == nil }) { disconnectTimer.stop() }
+    }
+
     /// Ends a drain, without calling its `then`.
     func reopen() {
         isDraining = false
@@ -172,6 +200,7 @@ final class PodListener {
         onEnd = nil
         isClosed = true
         drainTimer.close()
+        disconnectTimer.close()
         filter?.close()
         resolver?.close()
         listener.close()

@@ -161,6 +161,7 @@ public final class ServiceAmbassador: SuppliedContainer {
             }
             if let podListener = podListeners[key] { podListener.drain(then: answer) } else { answer() }
         case .reopen(let key): podListeners[key]?.reopen()
+        case .disconnect(let key, let port): podListeners[key]?.disconnect(port)
         case .connection(let bytes) where descriptors.count == 1: serve(descriptors[0], bytes)
         case .port(let port) where descriptors.count == 1:
             let isIPv6 = TCPSocket(descriptor: descriptors[0]).isIPv6
@@ -427,7 +428,7 @@ public final class ServiceAmbassador: SuppliedContainer {
             guard let podListener else {
                 return loop.beforeWaiting { done(.failure(CoterieError(.notFound, "the pod is gone"))) }
             }
-            podListener.connect(to: port, from: nil, timeout: timeout) { result in
+            podListener.connect(to: port, from: nil, isHostPort: true, timeout: timeout) { result in
                 done(
                     result.map { ($0, []) }.mapError {
                         CoterieError(.unavailable, "the pod does not answer: \($0)")
