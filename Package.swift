@@ -68,7 +68,8 @@ let pods = inFolder(
         .target(name: "Manifests", dependencies: ["CYAML", "Model", "Wire"]),
         .target(name: "Images", dependencies: ["Model", "Wire", "Security", "EventLoop", "Transport", "Content"]),
         .target(name: "PodCore", dependencies: ["Model", "Wire", "Scheduling"]),
-        .target(name: "Pods", dependencies: ["CPlatform", "Model", "Wire", "EventLoop", "Images", "PodCore"]),
+        .target(
+            name: "Pods", dependencies: ["CPlatform", "Model", "Wire", "EventLoop", "Images", "Scheduling", "PodCore"]),
         .target(name: "CSubordinateUsers"),
         .executableTarget(
             name: "coterie-init", dependencies: ["CSubordinateUsers"], linkerSettings: [.linkedLibrary("seccomp")]),

@@ -78,7 +78,7 @@ public final class LogSidecar: SuppliedContainer, ProgressSource {
         var system = SystemRandomNumberGenerator()
         for target in options.targets {
             let name = String(decoding: target.description.utf8.map { isPlain($0) ? $0 : 95 }, as: UTF8.self)
-            let checkpoints = try CheckpointFile(path: options.spool.map { "\($0)/\(name).checkpoints" })
+            let checkpoints: CheckpointFile = try openCheckpoints(name)
             let sink: any LogSink
             switch target.kind {
             case .syslog, .lines:
@@ -107,6 +107,24 @@ public final class LogSidecar: SuppliedContainer, ProgressSource {
         }
         scan()
         rescanTimer.start(every: .seconds(1)) { [weak self] in self?.scan() }
+    }
+
+    /// In a pod of a node, a sidecar without `--spool` keeps its checkpoints in a directory that lasts as long as the pod.
+    private func openCheckpoints(_ name: String) throws(CoterieError) -> CheckpointFile {
+        if let spool = options.spool { return try CheckpointFile(path: "\(spool)/\(name).checkpoints") }
+        guard environmentVariable("COTERIE_ADDRESS")?.hasSuffix("/pod.sock") == true else {
+            return try CheckpointFile(path: nil)
+        }
+        let hasOwn: Bool = access(ContainerSpec.sidecarDirectory, W_OK) == 0
+        let directory: String = hasOwn ? ContainerSpec.sidecarDirectory : environmentVariable("TMPDIR") ?? "/tmp"
+        // The directory may be a volume that other sidecars share, and a target may be too long for a file's name.
+        let hash: UInt64 = stableHash("\(options.pod)/\(options.ownContainer ?? "")/\(name)")
+        do {
+            return try CheckpointFile(path: "\(directory)/.coterie-\(hexadecimal(hash)).checkpoints")
+        } catch {
+            report("sidecar: \(error.message); after a restart it sends everything again, unless it has --spool")
+            return try CheckpointFile(path: nil)
+        }
     }
 
     /// Sends the remaining lines, including unfinished last lines, and waits as long as the targets keep confirming

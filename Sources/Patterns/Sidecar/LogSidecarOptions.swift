@@ -124,7 +124,7 @@ public struct LogSidecarOptions: Sendable {
     public var files: [String] = []
     /// `--to`: at least one, at most eight.
     public var targets: [LogTarget]
-    /// `--spool`: directory for checkpoints. Nil keeps them in memory, and a restart sends everything again.
+    /// `--spool`: directory for checkpoints. Without it, only a sidecar in a pod of a node keeps them.
     public var spool: String?
     /// `--spool-limit`: how many unsent bytes of deleted log files are held for a target that is down. Beyond this, the
     /// oldest files are given up.

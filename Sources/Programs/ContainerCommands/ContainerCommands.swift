@@ -34,7 +34,8 @@ package struct SidecarLogs: StrictCommand {
     var file: [String] = []
     @Option(
         help: ArgumentHelp(
-            "Where to remember what was sent. Without it, a restart sends everything again.", valueName: "directory"),
+            "Where to remember what was sent. Without it, a restart outside a pod of a Coterie node sends everything again.",
+            valueName: "directory"),
         completion: .directory)
     var spool: String?
     @Option(
