@@ -276,6 +276,13 @@ package struct EventsCommand: ParsableCommand {
                 subject["phase"] == "Failed" && !subject.string("message").isEmpty ? ": \(subject.cell("message"))" : ""
             return "\(subject.cell("name"))  \(was)\(subject.cell("phase"))\(place)\(reason)\(restarts)\(why)"
         case "pod.evict": return "\(subject.cell("name"))  ended on \(subject.cell("node")): \(subject.cell("message"))"
+        case "workload.change":
+            let what: String =
+                subject["verdict"] == "progressing" && subject.string("reason").isEmpty
+                ? subject.cell("summary")
+                : subject.cell("verdict") + (subject.string("reason").isEmpty ? "" : ": " + subject.cell("reason"))
+            return
+                "\(subject.cell("kind").lowercased())/\(subject.cell("name"))  change \(subject.int("number")): \(what)"
         case "gather.change": return String(GatherText.line(subject).dropLast())
         case "leader.change":
             return subject["leader"]?.isNull ?? true

@@ -18,8 +18,8 @@ package struct ApplyCommand: ParsableCommand {
             Secrets that they use; a single pod and the pods of a Job cannot be changed. ConfigMaps and Secrets that no file \
             holds are taken from the cluster.
 
-            With --wait it returns when the pods are ready, and says on the way why they are not. Jobs are not waited for. After \
-            --timeout, if it is given, the exit code is 6.
+            With --wait it returns when the pods are ready, also those that a ConfigMap or Secret has changed, and says on the way why \
+            they are not. Jobs are not waited for. If a roll-out fails, the exit code is 1; after --timeout, if it is given, it is 6.
 
             coterie apply -f cluster-configs/sidecar-logs.yaml
             coterie apply -f shop.yaml --wait --timeout 2m
@@ -53,7 +53,9 @@ package struct ApplyCommand: ParsableCommand {
             // become ready.
             let isJSON = Invocation.options.json
             if !isJSON { ApplyCommand.report(results) }
-            try await AwaitedObject.untilReady(awaited, client, loop) { object, _ in
+            let users: [AwaitedObject] = wait ? try await AwaitedObject.users(of: results, client) : []
+            try await AwaitedObject.untilReady(awaited + users.filter { !awaited.contains($0) }, client, loop) {
+                object, _ in
                 if !isJSON { writeOut("\(object.text) is ready\n") }
             }
             if isJSON { ApplyCommand.report(results) }

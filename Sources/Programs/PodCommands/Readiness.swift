@@ -1,4 +1,5 @@
 // Waits until pods and workloads are ready, and says why they are not: for `apply --wait` and `rollout status`.
+import API
 import Client
 import CommandKit
 import EventLoop
@@ -9,13 +10,17 @@ import Wire
 enum Readiness: Hashable {
     case ready
     case waits(String)
-    /// It will never be ready.
+    /// It will never be ready, or its rollout has failed.
     case failed(String)
 
     init(of document: JSONValue) {
         guard document["kind"] == "Pod" else {
             let row = WorkloadRow(document: document)
-            self = row.isRolledOut ? .ready : .waits(row.progress)
+            if let rollout = row.rollout, rollout.hasFailed {
+                self = .failed(rollout.trouble)
+            } else {
+                self = row.isRolledOut ? .ready : .waits(row.progress)
+            }
             return
         }
         let row = PodRow(document: document)
@@ -29,7 +34,7 @@ enum Readiness: Hashable {
 }
 
 /// An object whose readiness the cluster knows.
-struct AwaitedObject: Sendable {
+struct AwaitedObject: Hashable, Sendable {
     var kind: String
     var name: String
 
@@ -42,10 +47,45 @@ struct AwaitedObject: Sendable {
 
     var text: String { "\(kind.lowercased())/\(name)" }
 
-    fileprivate var hint: String {
-        kind == "Pod"
-            ? "see: coterie describe pod \(name)"
-            : "if the new pods never become ready: coterie rollout undo \(text), or correct their ConfigMap or Secret"
+    private func hint(_ document: JSONValue) -> String {
+        let row = WorkloadRow(document: document)
+        guard kind != "Pod", row.rollout?.isComplete != true else {
+            return "see: coterie describe \(kind.lowercased()) \(name)"
+        }
+        guard let rollout = row.rollout, let advice = rollout.advice else {
+            return "if the new pods never become ready: correct their ConfigMap or Secret if that has changed, "
+                + "and otherwise: coterie rollout undo \(text)"
+        }
+        return rollout.isStalled || rollout.hasFailed ? advice : "if the new pods do not work, " + advice
+    }
+
+    /// The workloads in which the ConfigMaps and Secrets of an apply have started a rollout that is not complete.
+    static func users(of response: ApplyResponse, _ client: ClusterClient) async throws -> [AwaitedObject] {
+        var users: [AwaitedObject] = []
+        for item in response.items {
+            guard let kind = ConfigReference.Kind(rawValue: item.object.kind) else { continue }
+            let object = ConfigReference(kind, item.object.name)
+            let document: JSONValue
+            do { document = try await client.query(.config(object)) } catch {
+                guard error.code == .notAllowed else { throw error }
+                writeError("coterie: the workloads that use \(object) are not waited for: \(error.message)")
+                continue
+            }
+            for user in document["status"]?.list("usedBy") ?? [] {
+                let words: [String] = (user.stringValue ?? "").split(separator: "/", maxSplits: 1).map(String.init)
+                guard words.count == 2, words[0] != "Pod", let awaited = AwaitedObject(kind: words[0], name: words[1]),
+                    !users.contains(awaited)
+                else { continue }
+                let row = WorkloadRow(
+                    document: try await client.query(.workload(kind: awaited.kind, name: awaited.name)))
+                // A cluster below feature level 7 does not say what has started a rollout.
+                let isStarted: Bool =
+                    row.rollout?.follows(object.description)
+                    ?? (item.outcome != .unchanged && !row.isRolledOut)
+                if isStarted { users.append(awaited) }
+            }
+        }
+        return users
     }
 
     /// Waits until all objects are ready; without --timeout for as long as it takes. `onReady` receives each one's document.
@@ -56,27 +96,49 @@ struct AwaitedObject: Sendable {
         let deadline = Invocation.options.timeoutGiven ? loop.now + Invocation.options.timeout : .distantFuture
         var open = objects
         var reasons: [String: String] = [:]
+        var changes: [AwaitedObject: (number: Int64, isStalled: Bool)] = [:]
         while true {
             var left: [AwaitedObject] = []
+            var hints: [String] = []
             for object in open {
                 let document = try await client.query(.objects(kind: object.kind, name: object.name))
+                let rollout: RolloutRow? = WorkloadRow(document: document).rollout
+                if let rollout { object.tell(rollout, after: &changes[object]) }
                 switch Readiness(of: document) {
                 case .ready: onReady(object, document)
                 case .failed(let why):
-                    throw CoterieError(.failed, "\(object.text) has failed: \(why)", hint: object.hint)
+                    throw CoterieError(.failed, "\(object.text) has failed: \(why)", hint: object.hint(document))
                 case .waits(let why):
                     left.append(object)
+                    hints.append(object.hint(document))
                     if reasons[object.text] != why { writeError("coterie: \(object.text): \(why)") }
                     reasons[object.text] = why
                 }
             }
             open = left
-            guard let first = open.first else { return }
+            guard !open.isEmpty else { return }
             guard loop.now < deadline else {
                 let all = open.map { "\($0.text): \(reasons[$0.text] ?? "")" }.joined(separator: "; ")
-                throw CoterieError(.deadline, "not ready in time: \(all)", hint: first.hint)
+                throw CoterieError(
+                    .deadline, "not ready in time: \(all)",
+                    hint: hints[open.firstIndex { changes[$0]?.isStalled == true } ?? 0])
             }
-            await loop.sleep(.milliseconds(200))
+            await loop.sleep(.milliseconds(100))
         }
+    }
+
+    /// Says once which change is followed, that it has stalled, and that another has taken its place.
+    private func tell(_ rollout: RolloutRow, after last: inout (number: Int64, isStalled: Bool)?) {
+        let number: Int64 = rollout.document.int("number")
+        if let last, last.number != number {
+            writeError("coterie: \(text) was \(rollout.document.cell("summary")); following that change now")
+        } else if last == nil, rollout.document["verdict"] == "progressing", rollout.document["cause"] != "create" {
+            writeError("coterie: \(text): change \(number), \(rollout.document.cell("summary"))")
+        }
+        if rollout.isStalled, last?.isStalled != true || last?.number != number {
+            writeError("coterie: \(text) is stalled in \(rollout.trouble)")
+            if let advice = rollout.advice { writeError("coterie: if that lasts, \(advice)") }
+        }
+        last = (number, rollout.isStalled)
     }
 }

@@ -81,7 +81,12 @@ package struct WaitCommand: ParsableCommand {
         guard known.contains(condition) else {
             throw CoterieError(.badInput, "\(object) has no condition \(condition)", hint: "see: coterie wait --help")
         }
-        guard object.kind == "Pod" || object.kind == "Job" else { return Readiness(of: document) }
+        guard object.kind == "Pod" || object.kind == "Job" else {
+            // A rollout that has failed may still recover.
+            let readiness = Readiness(of: document)
+            if case .failed(let why) = readiness { return .waits(why) }
+            return readiness
+        }
         let status: JSONValue = document["status"] ?? .null
         let met: [JSONValue] = status.list("conditions").filter { $0["status"] == "True" }
         if met.contains(where: { $0.string("type").lowercased() == condition }) { return .ready }

@@ -22,16 +22,27 @@ struct WorkloadRow {
     static let legacyNote = "an older release stored only its pods; apply its manifest again to manage it"
     var isLegacy: Bool { document["metadata"]?["annotations"]?[WorkloadRecord.legacyAnnotation] != nil }
 
-    /// Whether exactly the desired number of pods exist, all from the current template, and each is ready or a standby
-    /// of a leader election.
+    /// The latest change. Nil until there has been one at feature level 7.
+    var rollout: RolloutRow? { status["rollout"].map(RolloutRow.init) }
+
+    /// Whether the cluster has found the latest change complete, and its pods are all there now: exactly the desired
+    /// number, each ready or a standby of a leader election.
     var isRolledOut: Bool {
-        ["replicas", "updatedReplicas"].allSatisfy { status.int($0) == wanted }
+        rollout?.isComplete != false && ["replicas", "updatedReplicas"].allSatisfy { status.int($0) == wanted }
             && status.int("readyReplicas") + status.int("standbyReplicas") == wanted
     }
 
     /// A description of how far the rollout has come, and what it waits for.
     var progress: String {
-        let waiting = status.list("waiting").compactMap(\.stringValue)
+        var waiting = status.list("waiting").compactMap(\.stringValue)
+        if let rollout, !rollout.isComplete, !rollout.isStalled {
+            let seconds: Int64 = spec.int("minReadySeconds")
+            if !rollout.reason.isEmpty {
+                waiting.append(rollout.reason)
+            } else if seconds > 0, waiting.isEmpty {
+                waiting.append("a new pod counts after \(seconds)s")
+            }
+        }
         return
             "\(status.int("updatedReplicas")) of \(wanted) pods are up to date, \(status.int("readyReplicas")) are ready"
             + (waiting.isEmpty ? "" : " (\(waiting.joined(separator: "; ")))")
@@ -88,6 +99,11 @@ struct WorkloadRow {
         for (number, reason) in status.list("waiting").compactMap(\.stringValue).enumerated() {
             table.add(number == 0 ? "waits for" : "", reason)
         }
+        if let rollout {
+            table.add("last change", rollout.document.cell("summary"))
+            table.add("rollout", rollout.verdict)
+            if rollout.isStalled || rollout.hasFailed, let advice = rollout.advice { table.add("advice", advice) }
+        }
         if isLegacy { table.add("note", WorkloadRow.legacyNote) }
         table.add("age", age)
         table.add("revision", status.string("revision"))
@@ -112,12 +128,14 @@ extension WorkloadID {
     fileprivate var text: String { "\(kind.lowercased())/\(name)" }
 
     /// Sends a command about the workload, and says what was done.
-    fileprivate func send(_ command: WorkloadCommand, done: String) throws {
-        try send(done: done) { _ in command }
+    fileprivate func send(_ command: WorkloadCommand, done: String, isRollback: Bool = false) throws {
+        try send(done: done, isRollback: isRollback) { _ in command }
     }
 
     /// Sends a command that `command` builds from the cluster's current state.
-    fileprivate func send(done: String, _ command: @escaping @Sendable (ClusterClient) async throws -> WorkloadCommand)
+    fileprivate func send(
+        done: String, isRollback: Bool, _ command: @escaping @Sendable (ClusterClient) async throws -> WorkloadCommand
+    )
         throws
     {
         try Invocation.withClient { client in
@@ -133,6 +151,26 @@ extension WorkloadID {
             Invocation.show(["kind": .string(kind), "name": .string(name), "result": .string(what)]) { _ in
                 "\(text) \(what)\n"
             }
+            if isRollback { await warnAfterRollback(client) }
+        }
+    }
+
+    /// Says why a rollback may not mend the workload.
+    private func warnAfterRollback(_ client: ClusterClient) async {
+        guard let document = try? await client.query(.workload(kind: kind, name: name)),
+            let rollout = WorkloadRow(document: document).rollout,
+            let changes = try? await client.query(.workloadHistory(kind: kind, name: name)).list("changes")
+        else { return }
+        let earlier: [RolloutRow] = changes.dropFirst().filter { $0["revision"] == document["status"]?["revision"] }
+            .map(RolloutRow.init)
+        if !earlier.contains(where: \.isComplete), let bad = earlier.first(where: { $0.isStalled || $0.hasFailed }),
+            let advice = rollout.advice
+        {
+            writeError("coterie: this template did not work in change \(bad.document.int("number")) either; \(advice)")
+        }
+        for object in rollout.unprovenObjects {
+            writeError(
+                "coterie: \(object) has changed too, and keeps its new values; apply the earlier one to take them back")
         }
     }
 }
@@ -165,7 +203,7 @@ package struct RolloutStatus: ParsableCommand {
     package static let configuration = CommandConfiguration(
         commandName: "status", abstract: "Wait until all pods are as wanted, and ready.",
         discussion: """
-            Waits for as long as it takes, or as --timeout says; then the exit code is 6.
+            Waits for as long as it takes, or as --timeout says; then the exit code is 6. If the roll-out has failed, it is 1.
 
             coterie rollout status deployment/web --timeout 2m
             """)
@@ -187,8 +225,10 @@ package struct RolloutStatus: ParsableCommand {
 
 package struct RolloutHistory: ParsableCommand {
     package static let configuration = CommandConfiguration(
-        commandName: "history", abstract: "List the templates that a roll-out can return to.",
-        discussion: "The template in force comes first.\n\ncoterie rollout history deployment/web")
+        commandName: "history", abstract: "List the templates that a roll-out can return to, and the last changes.",
+        discussion:
+            "The template in force comes first, and so does the latest change.\n\ncoterie rollout history deployment/web"
+    )
     @OptionGroup var workload: WorkloadArguments
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
@@ -214,7 +254,8 @@ package struct RolloutHistory: ParsableCommand {
             let mark = item["isCurrent"] == true ? " (current)" : ""
             table.add(item.string("revision") + mark, containers.joined(separator: "; "))
         }
-        return table.text()
+        let changes: [JSONValue] = document.list("changes")
+        return table.text() + (changes.isEmpty ? "" : "\n" + RolloutRow.table(changes))
     }
 }
 
@@ -222,7 +263,8 @@ package struct RolloutUndo: ParsableCommand {
     package static let configuration = CommandConfiguration(
         commandName: "undo", abstract: "Return to an earlier template.",
         discussion: """
-            Without --to-revision to the one before the last change; a second undo takes back the first.
+            Without --to-revision to the one before the last change; a second undo takes back the first. The values of ConfigMaps and \
+            Secrets stay, so that is refused while only their change is being rolled out.
 
             coterie rollout undo deployment/web
             """)
@@ -234,8 +276,8 @@ package struct RolloutUndo: ParsableCommand {
 
     package func run() throws {
         let id = try workload.id(for: "rollout undo")
-        guard let toRevision else { return try id.send(.undo(id), done: "rolled back") }
-        try id.send(done: "rolled back") { client in
+        guard let toRevision else { return try id.send(.undo(id), done: "rolled back", isRollback: true) }
+        try id.send(done: "rolled back", isRollback: true) { client in
             let document = try await client.query(.workload(kind: id.kind, name: id.name))
             let revisions = document["status"]?.list("earlierRevisions") ?? []
             guard let position = revisions.firstIndex(of: .string(toRevision)) else {
