@@ -108,6 +108,38 @@ extension Integration {
         }
 
         @Test(.enabled(if: Programs.canRunPods, "pods need root and namespaces"))
+        func thePageShowsAStalledRolloutAndTheRunBeforeACrash() async throws {
+            func manifest(_ script: String) -> String {
+                """
+                {apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {selector: {matchLabels: {app: web}},
+                  template: {metadata: {labels: {app: web}},
+                    spec: {containers: [{name: app, image: localhost/host, command: [sh, -c, '\(script)']}]}}}}
+                """
+            }
+            try await withCluster(1, http: true) { cluster in
+                let busy =
+                    "[ -e /tmp/ran ] || { touch /tmp/ran; echo \"<b>first</b>\"; exit 1; }; "
+                    + "until [ -e /tmp/go ]; do echo second; sleep 1; done; seq 20000; exec sleep 600"
+                try await cluster.ok(["apply", "--wait", "-f", "-"], input: manifest(busy))
+                try await cluster.ok(["apply", "-f", "-"], input: manifest("exit 3"))
+                try await withPage(of: cluster.nodes[0], cluster, "#/workloads/Deployment%2Fweb") { browser in
+                    func shows(_ selector: String, _ pattern: String) async throws {
+                        try await browser.until(
+                            "\(selector) shows \(pattern)", within: 60,
+                            "/\(pattern)/.test(document.querySelector('\(selector)')?.innerText)")
+                    }
+                    try await shows("#details .changes", #"2. stalled[^]*containers.app..command[^]*1. complete"#)
+                    try await browser.evaluate("location.hash = '#/pods/web-0'")
+                    try await shows("#details .log", "^second")
+                    try await cluster.ok(["exec", "web-0", "--", "touch", "/tmp/go"])
+                    try await shows("#details .log", #"^1[78]\d{3}\s[^]*19999\s+20000\s*$"#)
+                    try await browser.evaluate("document.querySelector('#details .tabs button').click()")
+                    try await shows("#details .log", #"^<b>first<.b>\s*$"#)
+                }
+            }
+        }
+
+        @Test(.enabled(if: Programs.canRunPods, "pods need root and namespaces"))
         func thePageShowsThePastAndWhatSidecarsAndRunningShardsWrite() async throws {
             try await withCluster(2, expect: 1, http: true) { cluster in
                 try await cluster.ok(["queue", "put", "mail", "--lines"], input: "a\nb\nc\n")

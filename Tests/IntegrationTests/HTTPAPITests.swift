@@ -33,7 +33,7 @@ extension Integration {
             / /page/{file} /metrics /v1/status /v1/members /v1/leader /v1/version /v1/queues /v1/queues/{queue} \
             /v1/queues/{queue}/settings /v1/queues/{queue}/jobs /v1/queues/{queue}/jobs/{state} \
             /v1/queues/{queue}/jobs/{state}/{limit} /v1/elections /v1/elections/{name} /v1/pods /v1/pods/{name} \
-            /v1/pods/{name}/logs /v1/logs /v1/workloads/{kind} /v1/flows /v1/services /v1/services/{name} /v1/gathers /v1/gathers/{id} \
+            /v1/pods/{name}/logs /v1/logs /v1/workloads/{kind} /v1/workloads/{kind}/{name}/history /v1/flows /v1/services /v1/services/{name} /v1/gathers /v1/gathers/{id} \
             /v1/gathers/{id}/attempts /v1/gathers/{id}/history /v1/gathers/{id}/timings /v1/reservations /v1/events /v1/problems /v1/traffic /v1/usage /v1/usage/{node} \
             /v1/history/nodes /v1/history/queues /v1/history/queues/{queue} /v1/gathers/{id}/usage /v1/gathers/{id}/stderr
             """.split(separator: " ").map { "GET \($0)" }

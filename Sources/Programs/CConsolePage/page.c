@@ -47,6 +47,9 @@ static const unsigned char usage_js[] = {
 static const unsigned char shards_js[] = {
 #embed "Page/shards.js"
 };
+static const unsigned char podlog_js[] = {
+#embed "Page/podlog.js"
+};
 static const unsigned char timings_js[] = {
 #embed "Page/timings.js"
 };
@@ -86,6 +89,7 @@ static const struct coterie_page_file files[] = {
     FILE_OF("events.js", "text/javascript", events_js),
     FILE_OF("usage.js", "text/javascript", usage_js),
     FILE_OF("shards.js", "text/javascript", shards_js),
+    FILE_OF("podlog.js", "text/javascript", podlog_js),
     FILE_OF("timings.js", "text/javascript", timings_js),
     FILE_OF("details.js", "text/javascript", details_js),
     FILE_OF("workloads.js", "text/javascript", workloads_js),

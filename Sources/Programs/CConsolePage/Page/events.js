@@ -39,6 +39,12 @@ function say(event) {
     }
     case 'pod.change': return podSentence(it);
     case 'pod.evict': return ['bad', 'The pod ', link('pods', it.name), ` is ended on ${it.node}: ${it.message}.`];
+    case 'workload.change': {
+      const workload = [`${it.kind} `, link('workloads', `${it.kind}/${it.name}`, it.name)];
+      if (it.verdict === 'complete') return it.cause === 'create' ? null : ['good', workload, ' is rolled out.'];
+      if (it.verdict !== 'progressing') return ['bad', 'The rollout of ', workload, ` ${it.verdict === 'failed' ? 'has failed' : 'is stalled'}: ${it.reason}.`];
+      return it.reason ? null : ['quiet', workload, ` was ${it.summary}.`];
+    }
     case 'gather.change': {
       const before = told.get(it.id);
       const state = awaited(it).length ? 'waiting' : it.state;

@@ -183,7 +183,7 @@ export const shownState = member => (member.reason ? member.condition : member.s
 /** All events that the node remembers, oldest first. */
 export const events = [];
 const EVENT_KINDS =
-  'member.join member.suspect member.alive member.dead member.leave member.update leader.change voter.change pod.change pod.evict gather.change election.change user';
+  'member.join member.suspect member.alive member.dead member.leave member.update leader.change voter.change pod.change pod.evict workload.change gather.change election.change user';
 
 function hearEvents() {
   const source = new EventSource('/v1/events');

@@ -3,6 +3,7 @@ import { count, h, link, plural, redraw, span } from './dom.js';
 import { command, drawCommands } from './commands.js';
 import { asOf, known, shownState } from './feed.js';
 import { storedLogs } from './logs.js';
+import { PodLog } from './podlog.js';
 import { podUsage, usageLine } from './usage.js';
 
 const containersOf = pod => [...(pod.status.initContainerStatuses ?? []), ...(pod.status.containerStatuses ?? [])];
@@ -73,37 +74,28 @@ function probe(name, spec) {
 /** One pod, for the panel of details. */
 export function podDetails(name) {
   const facts = h('div');
-  const log = h('pre', { class: 'log', tabindex: 0, 'aria-label': 'Log' });
-  const state = h('span', { class: 'faint' });
+  const log = new PodLog(name);
   const choice = h('div', { class: 'tabs' });
   const commands = h('div');
-  const element = h('div', null, h('h2', null, name), facts, h('h3', null, 'Log ', state), choice, log, h('p', null, storedLogs({ pod: name }, 'Stored logs')), commands);
-  let source = null;
+  const element = h('div', null, h('h2', null, name), facts, h('h3', null, 'Log ', log.state), choice, log.element, h('p', null, storedLogs({ pod: name }, 'Stored logs')), commands);
+  let shown = null;
   let chosen = null;
   const offer = exists => drawCommands(commands, exists && (chosen ?? true), () => [command`describe pod ${name}`,
     chosen ? [command`logs ${name} -c ${chosen} -f`, command`exec ${name} -c ${chosen} -it -- sh`] : [command`logs ${name} -f`, command`exec ${name} -it -- sh`], command`delete pod ${name}`]);
-  /** Shows the log of one container. A pod with several has a button for each. */
-  const listen = (names, container) => {
-    source?.close();
-    log.replaceChildren();
-    choice.replaceChildren(...(names.length > 1 ? names.map(other => h('button', { type: 'button', class: other === container ? 'on' : '', onclick: () => listen(names, other) }, other)) : []));
+  const listen = (container, isPrevious) => {
+    shown = { container, isPrevious };
+    log.open(container, isPrevious);
+    draw();
+  };
+  /** A pod with several containers has a button for each, and a container that has run before has one for that run. */
+  const drawChoice = (names, pod) => {
+    const { container, isPrevious } = shown;
+    const hasRunBefore = isPrevious || containersOf(pod).some(other => other.name === container && other.restartCount > 0);
+    const button = (text, isOn, onclick) => h('button', { type: 'button', class: isOn ? 'on' : '', 'aria-pressed': String(isOn), onclick }, text);
     chosen = names.length > 1 ? container : null;
     offer(true);
-    source = new EventSource(`/v1/pods/${encodeURIComponent(name)}/logs?follow=1&tail=200&container=${encodeURIComponent(container)}`);
-    state.textContent = 'live';
-    source.onmessage = message => {
-      const line = JSON.parse(message.data);
-      const isLow = log.scrollTop + log.clientHeight > log.scrollHeight - 30;
-      log.append(h('span', { class: line.stream === 'stderr' ? 'err' : '', title: `${line.container ?? ''} ${line.time ?? ''}` }, `${line.text}\n`));
-      while (log.childElementCount > 2000) log.firstChild.remove();
-      if (isLow) log.scrollTop = log.scrollHeight;
-    };
-    source.addEventListener('missed', message => log.append(h('span', { class: 'err' }, `(${JSON.parse(message.data)})\n`)));
-    source.addEventListener('end', message => {
-      source.close();
-      state.textContent = JSON.parse(message.data) || 'ended';
-    });
-    source.onerror = () => { source.close(); state.textContent = 'the stream of the log broke'; };
+    redraw(choice, [names, shown, hasRunBefore], () => [names.length > 1 && names.map(other => button(other, other === container, () => listen(other, false))),
+      hasRunBefore && button('previous run', isPrevious, () => listen(container, !isPrevious))]);
   };
   const draw = () => {
     const pod = known.pods?.items.find(pod => pod.metadata.name === name);
@@ -129,7 +121,8 @@ export function podDetails(name) {
       line.textContent = usageLine(container ? usage?.containers?.find(({ name }) => name === container) : usage);
     }
     const names = [...specs.keys()];
-    if (!source && pod.spec.nodeName) listen(names, names.at(-1));
+    if (shown) drawChoice(names, pod);
+    else if (pod.spec.nodeName) listen(names.at(-1), false);
   };
-  return { element, draw, close: () => source?.close() };
+  return { element, draw, close: () => log.close() };
 }

@@ -35,6 +35,8 @@ const queuesOf = workload => (templateOf(workload)?.spec.containers ?? []).flatM
 const age = object => (object.metadata.creationTimestamp ? span(Math.max(1000, Date.now() - Date.parse(object.metadata.creationTimestamp))) : '–');
 const terms = rows => h('dl', null, rows.filter(Boolean).map(([term, text]) => [h('dt', null, term), h('dd', null, text)]));
 
+const isInTrouble = change => ['stalled', 'failed'].includes(change?.verdict);
+
 /** @returns {{tone: string, ready: string, state: string}} */
 function health({ kind, metadata, spec, status }) {
   const [problem] = problemsOf(kind, metadata.name);
@@ -48,9 +50,14 @@ function health({ kind, metadata, spec, status }) {
     return { tone: failure ? toneOf(problem) : end?.type === 'Failed' ? 'bad' : end ? 'done' : 'good', ready: `${count(status.succeeded)} of ${count(spec.completions)} done`, state };
   }
   const wanted = status.desiredNumberScheduled ?? spec.replicas;
-  const delay = status.updatedReplicas < wanted && status.replicas > status.updatedReplicas ? `rolling out: ${count(status.updatedReplicas)} of ${count(wanted)} updated`
-    : status.readyReplicas + (status.standbyReplicas ?? 0) < wanted ? status.waiting[0] ?? 'starting' : null;
-  return { tone: failure ? toneOf(problem) : delay ? 'watch' : 'good', ready: `${count(status.readyReplicas)} of ${count(wanted)}${status.standbyReplicas ? `, ${count(status.standbyReplicas)} standing by` : ''}`, state: failure ?? delay ?? (wanted ? 'available' : 'scaled to zero') };
+  const verdict = status.rollout?.verdict;
+  const readiness = `${count(status.readyReplicas)} of ${count(wanted)}${status.standbyReplicas ? `, ${count(status.standbyReplicas)} standing by` : ''}`;
+  // The problems of its pods say more about a first release that is only stalled.
+  if (verdict === 'failed' || (verdict === 'stalled' && status.rollout.cause !== 'create')) return { tone: 'bad', ready: readiness, state: `rollout ${verdict}: ${status.rollout.reason}` };
+  const isRolling = status.updatedReplicas < wanted && status.replicas > status.updatedReplicas || verdict === 'progressing' && status.rollout.cause !== 'create';
+  const delay = isRolling ? `rolling out: ${count(status.updatedReplicas)} of ${count(wanted)} updated`
+    : status.readyReplicas + (status.standbyReplicas ?? 0) < wanted ? status.waiting[0] ?? 'starting' : ['progressing', 'stalled'].includes(verdict) ? 'starting' : null;
+  return { tone: failure ? toneOf(problem) : delay ? 'watch' : 'good', ready: readiness, state: failure ?? delay ?? (wanted ? 'available' : 'scaled to zero') };
 }
 
 const ports = service => (service.spec.ports ?? []).map(port => `${port.port}${port.targetPort === port.port ? '' : ` → ${port.targetPort}`}${port.nodePort ? ` (node port ${port.nodePort})` : ''}`).join(', ') || '–';
@@ -98,18 +105,39 @@ export class WorkloadView {
   }
 }
 
+/** The changes of a workload, the latest first. */
+const changeList = changes => changes.length > 0 && [h('h3', null, 'Changes'), h('ul', { class: 'plain changes' }, changes.map(change => h('li', null,
+  h('b', null, `${change.number}. `), h('span', { class: isInTrouble(change) ? 'bad' : change.verdict === 'complete' ? 'good' : 'watch' }, change.verdict),
+  h('span', { class: 'faint' }, ` ${change.cause}${change.time ? `, ${new Date(change.time).toLocaleString()}` : ''}`), h('div', null, change.fields.length > 1 ? change.fields.map(field => h('div', null, field)) : change.summary), change.reason && h('div', { class: 'faint' }, change.reason))))];
+
 /** One workload, for the panel of details. `id` is KIND/NAME. */
 export function workloadDetails(id) {
   const [kind, name] = id.split('/');
   const problems = h('ul', { class: 'problems' });
   const facts = h('div');
   const commands = h('div');
+  const history = h('div');
+  let historyOf = null;
+  /** Reads the changes again whenever the latest one, or its verdict, is new. */
+  const drawHistory = rollout => {
+    const key = JSON.stringify([rollout?.number, rollout?.verdict, rollout?.reason]);
+    if (key === historyOf) return;
+    historyOf = key;
+    if (!rollout) return redraw(history, key, () => null);
+    ask(`/v1/workloads/${kind}/${encodeURIComponent(name)}/history`, 3000)
+      .then(({ changes }) => key === historyOf && redraw(history, changes, () => changeList(changes)), () => { historyOf = null; });
+  };
   const draw = () => {
     drawProblems(problems, problemsOf(kind, name));
     if (!read.workloads) return;
     const workload = read.workloads.find(workload => idOf(workload) === id);
     const word = kind.toLowerCase();
-    drawCommands(commands, Boolean(workload), () => [command`get ${word} ${name}`, command`logs ${word}/${name}`, !kind.endsWith('Job') && [command`rollout status ${word}/${name}`, command`rollout undo ${word}/${name}`]]);
+    const rollout = workload?.status.rollout;
+    // While a rollout is open, the cluster says whether a plain undo would help.
+    const mayUndo = !rollout?.command || (rollout.command[1] === 'undo' && rollout.command.length === 3);
+    drawCommands(commands, Boolean(workload) && [mayUndo].join(), () => [command`get ${word} ${name}`, command`logs ${word}/${name}`,
+      !kind.endsWith('Job') && [command`rollout status ${word}/${name}`, command`rollout history ${word}/${name}`, mayUndo && command`rollout undo ${word}/${name}`]]);
+    drawHistory(rollout);
     if (!workload) return redraw(facts, 'gone', () => h('p', null, 'There is no such workload now.'));
     const pods = (known.pods?.items ?? []).filter(pod => pod.metadata.ownerReferences?.some(owner => owner.kind === kind && owner.name === name)).map(pod => [pod.metadata.name, pod.status.phase, pod.spec.nodeName]);
     const { tone, ready, state } = health(workload);
@@ -119,7 +147,7 @@ export function workloadDetails(id) {
       h('h3', null, plural(pods.length, 'pod')), h('ul', { class: 'plain' }, pods.slice(0, 60).map(([pod, phase, node]) => h('li', null, link('pods', pod), h('span', { class: 'faint' }, ` ${phase}${node ? ` on ${node}` : ''}`)))),
     ]);
   };
-  return { element: h('div', null, h('h2', null, name ?? id), problems, facts, h('p', null, storedLogs({ workload: id }, 'Stored logs')), commands), draw };
+  return { element: h('div', null, h('h2', null, name ?? id), problems, facts, history, h('p', null, storedLogs({ workload: id }, 'Stored logs')), commands), draw };
 }
 
 /** One Service, for the panel of details. */

@@ -1,4 +1,5 @@
 // The operations that show the state of the cluster. They ignore parameters that they do not know.
+import Model
 import Protocol
 import Wire
 
@@ -60,6 +61,9 @@ extension Operation {
         document("pods", "All pods") { _ in .pods },
         document("pods/{name}", "A pod") { .pod($0.name) },
         document("workloads/{kind}", "The workloads of one kind") { .workloads(kind: $0.name) },
+        document("workloads/{kind}/{name}/history", "A workload's revisions and changes") {
+            .workloadHistory(kind: $0.name, name: percentDecoded($0.variables[1]))
+        },
         document("flows", "What containers and Services have delivered and dropped", .flows) { _ in .flows(.cluster) },
         document("services", "All Services") { _ in .services },
         document("services/{name}", "A Service") { .service($0.name) },
@@ -83,12 +87,16 @@ extension Operation {
             let last = call.exchange.request.parameter("after") ?? call.exchange.request.header("last-event-id")
             call.console.events(call.exchange, after: last.flatMap { UInt64($0) } ?? 0)
         },
-        get("/v1/pods/{name}/logs", "A pod's log", .bytes("text/*"), parameters: ["tail", "container", "follow"]) {
+        get(
+            "/v1/pods/{name}/logs", "A pod's log", .bytes("text/*"),
+            parameters: ["tail", "container", "follow", "previous"]
+        ) {
             call in
             let request = call.exchange.request
-            let log = PodLogQuery(
+            var log = PodLogQuery(
                 pod: call.name, container: request.parameter("container").map(percentDecoded),
                 follows: request.parameter("follow") == "1", tail: request.parameter("tail").flatMap { Int($0) } ?? 500)
+            log.isPrevious = request.parameter("previous") == "1"
             guard log.follows else { return call.console.logs(call.exchange, log) }
             call.console.followLogs(call.exchange, log)
         },
