@@ -89,6 +89,7 @@ def run(releases: list[Release]) -> None:
             raise Failure("the old release has no feature levels, and so no rolling upgrade: see docs/operations/upgrade.md")
         levels = [cluster.await_level()]
         first.run("apply", "-f", str(RELEASES / "level-0.yaml"))
+        first.run("apply", "--wait", "-f", "-", stdin=load.TIMED_WORKLOADS)
         servers = load.Servers()
         for name in cluster.names:
             servers.add(first, f"old-{name}", name)
@@ -105,6 +106,7 @@ def run(releases: list[Release]) -> None:
                 load.check_retry(after.client(cluster), f"retried-{step}")
                 print("ok  the jobs of all earlier clients still run, and gather retry runs only the failed shard", flush=True)
 
+        load.check_timed_workloads(last, containers, levels[-1])
         with load.worker(last, "backlog"):
             load.expect_lines("the backlog", load.finished_jobs(last, "backlog"), backlog)
         print(f"ok  {len(backlog)} stored jobs in order, {len(containers)} containers never restarted")

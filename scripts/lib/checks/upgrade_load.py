@@ -92,6 +92,26 @@ class Servers:
         until(f"{name} reaches every Service", reaches_all)
 
 
+#: Releases before feature level 7 accept these times, and ignore them.
+TIMED_WORKLOADS = "\n---\n".join(json.dumps({
+    "apiVersion": "apps/v1", "kind": kind, "metadata": {"name": f"timed-{kind.lower()}"},
+    "spec": {"minReadySeconds": 3, **times, "selector": {"matchLabels": {"app": kind}}, "template": {"metadata": {"labels": {"app": kind}}, "spec": {
+        "containers": [{"name": "app", "image": "localhost/host", "command": ["sleep", "infinity"]}]}}},
+}) for kind, times in (("Deployment", {"progressDeadlineSeconds": 60}), ("StatefulSet", {}), ("DaemonSet", {})))
+ROLLOUT_VERDICTS_LEVEL = 7
+
+
+def check_timed_workloads(client: Client, containers: set[str], level: int) -> None:
+    client.run("apply", "--wait", "-f", "-", stdin=TIMED_WORKLOADS)
+    for kind in ("deployment", "statefulset", "daemonset"):
+        document = client.json("get", kind, f"timed-{kind}")
+        if level >= ROLLOUT_VERDICTS_LEVEL and document["spec"].get("minReadySeconds") != 3:
+            raise Failure(f"minReadySeconds of the {kind} has no effect after the upgrade")
+    if restarted := containers - running_containers(client):
+        raise Failure(f"the same manifests have restarted {sorted(restarted)}")
+    print("ok  the same manifests with minReadySeconds restart no pod", flush=True)
+
+
 def running_containers(client: Client) -> set[str]:
     """One line for each container of a ready pod outside scatter jobs. A restart or a move changes it."""
     return {
