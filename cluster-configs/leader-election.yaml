@@ -11,6 +11,9 @@ metadata:
 spec:
   replicas: 3
   ttl: 5s
+  # In a rollout, a new pod must lead for this long while an old one can still take over.
+  minReadySeconds: 5
+  progressDeadlineSeconds: 120
   template:
     metadata:
       labels: {app: reporter}

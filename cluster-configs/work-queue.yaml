@@ -13,6 +13,9 @@ spec:
   queue: thumbnails
   workers: 3
   concurrency: 2
+  # In a rollout, a new worker counts only after this time, and not while all its jobs fail. Allow for a few jobs.
+  minReadySeconds: 5
+  progressDeadlineSeconds: 120
   image: localhost/host
   command: [/bin/sh, /scripts/work.sh]
   env:

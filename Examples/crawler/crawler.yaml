@@ -63,6 +63,8 @@ metadata: {name: scheduler}
 spec:
   replicas: 3
   ttl: 5s
+  minReadySeconds: 5
+  progressDeadlineSeconds: 120
   template:
     metadata:
       annotations: {coterie.internal/allow: "queue:found:work,queue:fetch:manage,queue:pages:stats"}
@@ -99,6 +101,8 @@ spec:
   queue: fetch
   workers: 3
   concurrency: 2
+  minReadySeconds: 5
+  progressDeadlineSeconds: 120
   template:
     metadata:
       annotations: {coterie.internal/allow: "queue:found:put,queue:pages:work,queue:pages:put"}

@@ -66,6 +66,8 @@ kind: Deployment
 metadata: {name: frontend}
 spec:
   replicas: 3
+  minReadySeconds: 5
+  progressDeadlineSeconds: 120
   selector: {matchLabels: {app: guestbook, tier: frontend}}
   template:
     metadata: {labels: {app: guestbook, tier: frontend}}

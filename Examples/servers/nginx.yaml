@@ -46,6 +46,8 @@ kind: Deployment
 metadata: {name: back}
 spec:
   replicas: 2
+  minReadySeconds: 5
+  progressDeadlineSeconds: 120
   selector: {matchLabels: {app: back}}
   template:
     metadata: {labels: {app: back}}

@@ -12,6 +12,8 @@ kind: Deployment
 metadata: {name: web}
 spec:
   replicas: 2
+  minReadySeconds: 5
+  progressDeadlineSeconds: 120
   selector: {matchLabels: {app: web}}
   template:
     metadata: {labels: {app: web}}
@@ -60,6 +62,8 @@ kind: LeaderElection
 metadata: {name: dispatcher}
 spec:
   replicas: 2
+  minReadySeconds: 5
+  progressDeadlineSeconds: 120
   template:
     metadata:
       labels: {app: dispatcher}
@@ -87,6 +91,8 @@ spec:
   queues: [express, standard]
   strictOrder: true
   workers: 2
+  minReadySeconds: 5
+  progressDeadlineSeconds: 120
   template:
     spec:
       initContainers:

@@ -4,6 +4,8 @@ metadata:
   name: reporter
 spec:
   replicas: 3
+  minReadySeconds: 5
+  progressDeadlineSeconds: 120
   selector:
     matchLabels:
       app.kubernetes.io/instance: reporter

@@ -11,6 +11,8 @@ metadata:
   name: thumbnails
 spec:
   replicas: 3
+  minReadySeconds: 5
+  progressDeadlineSeconds: 120
   selector:
     matchLabels:
       app.kubernetes.io/instance: thumbnails
