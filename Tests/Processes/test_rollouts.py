@@ -126,6 +126,25 @@ def test_a_worker_whose_jobs_all_fail_replaces_no_other(new_cluster, program, se
         assert set(pods(client)) == old
 
 
+def test_a_broken_worker_spares_the_backlog_and_its_replacement_does_not_count(client):
+    def workers(script, **spec):
+        return pattern("WorkQueue", container("worker", "sh", "-c", script), workers=2, maxAttempts=1, **spec)
+
+    def jobs(state):
+        return client.json("queue", "stats", "web")[f"current-jobs-{state}"]
+
+    roll_out(client, workers("sleep 0.5"))
+    old = having(client, "sleep")
+    client.run("queue", "put", "web", "--lines", stdin="job\n" * 60)
+    failure = apply(client, workers("exit 1", minReadySeconds=2, progressDeadlineSeconds=12))
+    until("the backlog is gone", lambda: jobs("ready") + jobs("reserved") == 0, seconds=60)
+    assert 3 <= jobs("buried") <= 10
+    assert "queue kick" in failure.stderr, failure.stderr
+    client.run("delete", "pod", "web-2")
+    until("the idle replacement is doubted", lambda: "earlier pod" in (client.json("get", "workqueue", "web")["status"]["rollout"].get("lastError") or ""))
+    assert having(client, "sleep") == old and changes(client, "workqueue")[0]["verdict"] == "failed"
+
+
 @pytest.mark.parametrize("replicas", [3, pytest.param(1, marks=pytest.mark.long)])
 def test_an_election_is_judged_by_a_new_leader(client, replicas):
     def election(version, **spec):

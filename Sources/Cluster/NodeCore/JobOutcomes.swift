@@ -13,23 +13,28 @@ struct JobOutcomes: Sendable {
     /// Jobs that had failed in other pods before are likely bad input, unless there are more than this. Then an earlier bad
     /// release may have failed the whole backlog once.
     private static let retryLimit: Int = 20
+    /// A pod that is at fault rests after each failure, twice as long each time, up to this. A program that fails at once
+    /// would otherwise take the whole backlog from the sound pods, and use up the jobs' attempts.
+    private static let longestRest: TimeSpan = .seconds(300)
 
     private struct Pod: Sendable {
         /// The last report, as the pod's driver made it.
         var report: PodReport
+        /// Whether the pod needs a success to count.
+        var isAtFault: Bool
         var hasSucceeded: Bool = false
         var failed: Set<UInt64> = []
         /// The first jobs that had failed before this pod got them.
         var retried: Set<UInt64> = []
         var failedAt: MonotonicTime = .zero
+        var rest: TimeSpan = .zero
         /// Why the first job failed.
-        var reason: String = ""
+        var reason: String = "those of an earlier pod did, and none has succeeded since"
         /// Whether the last report that the cluster got has the notice.
         var isTold: Bool = false
 
         func isFailing(now: MonotonicTime) -> Bool {
-            !hasSucceeded && !failed.isEmpty
-                && (failed.count >= JobOutcomes.streak || now - failedAt < JobOutcomes.memory)
+            !hasSucceeded && (isAtFault || !failed.isEmpty && now - failedAt < JobOutcomes.memory)
         }
     }
 
@@ -38,8 +43,12 @@ struct JobOutcomes: Sendable {
     private var doubted: Set<String> = []
 
     /// Returns the report with the notice, if the pod has one.
-    /// - Parameter isWatched: whether the pod's workload has `minReadySeconds`.
-    mutating func adding(to report: PodReport, isWatched: Bool, now: MonotonicTime) -> PodReport {
+    /// - Parameters:
+    ///   - isWatched: whether the pod's workload has `minReadySeconds`.
+    ///   - inheritsFault: whether the jobs of another pod with these containers have all failed.
+    mutating func adding(to report: PodReport, isWatched: Bool, inheritsFault: Bool = false, now: MonotonicTime)
+        -> PodReport
+    {
         let known: PodReport? = pods[report.name]?.report
         // An earlier pod of this name may still be ending.
         if let known, (report.uid, report.generation) < (known.uid, known.generation) { return report }
@@ -50,7 +59,8 @@ struct JobOutcomes: Sendable {
         if known?.uid != report.uid || known?.generation != report.generation
             || known?.status.containers.map(\.updateCount) != report.status.containers.map(\.updateCount)
         {
-            pods[report.name] = Pod(report: report)
+            pods[report.name] = Pod(report: report, isAtFault: inheritsFault)
+            if inheritsFault { doubted.insert(report.name) }
         }
         pods[report.name]?.report = report
         return tell(report.name, now: now) ?? report
@@ -86,9 +96,15 @@ struct JobOutcomes: Sendable {
         guard var pod = pods[name], !pod.retried.contains(id) else { return }
         if pod.failed.isEmpty { pod.reason = reason }
         if pod.failed.count < JobOutcomes.streak { pod.failed.insert(id) }
+        pod.isAtFault = pod.isAtFault || pod.failed.count == JobOutcomes.streak
+        if pod.isAtFault { pod.rest = min(max(pod.rest + pod.rest, .seconds(1)), JobOutcomes.longestRest) }
         pod.failedAt = now
         pods[name] = pod
         doubted.insert(name)
+    }
+
+    func isResting(_ name: String, now: MonotonicTime) -> Bool {
+        pods[name].map { !$0.hasSucceeded && $0.isAtFault && now - $0.failedAt < $0.rest } ?? false
     }
 
     /// The reports of the pods whose notice has begun or ended.
@@ -115,8 +131,17 @@ struct JobOutcomes: Sendable {
 }
 
 extension NodeCore {
-    /// Whether the pod's jobs can keep it from counting. That implies feature level 7, which the notice needs.
-    func watchesJobs(of name: String) -> Bool {
-        state.scheduling.pod(named: name).flatMap(state.scheduling.workload(of:))?.definition.minReadySeconds ?? 0 > 0
+    mutating func addingJobOutcomes(to report: PodReport) -> PodReport {
+        let pod: PodRecord? = state.scheduling.pod(named: report.name)
+        // `minReadySeconds` implies feature level 7, which the notice needs.
+        let isWatched: Bool = pod.flatMap(state.scheduling.workload(of:))?.definition.minReadySeconds ?? 0 > 0
+        let inheritsFault: Bool = isWatched && pod.map(state.scheduling.sharesFailedJobs) == true
+        return jobOutcomes.adding(to: report, isWatched: isWatched, inheritsFault: inheritsFault, now: now)
+    }
+
+    /// Whether a new pod whose jobs all fail leaves the next ones to the old pods.
+    func leavesJobsToOldPods(_ name: String) -> Bool {
+        jobOutcomes.isResting(name, now: now)
+            && state.scheduling.pod(named: name).map(state.scheduling.hasOldSubstitute) == true
     }
 }

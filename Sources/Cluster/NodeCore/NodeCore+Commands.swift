@@ -55,7 +55,7 @@ extension NodeCore {
             let pod: PodRecord? = scatterJob(ofPod: report.name).flatMap { _ in state.scheduling.pod(named: report.name)
             }
             if report.gone { forgetReserves(of: report.name) }
-            let report: PodReport = jobOutcomes.adding(to: report, isWatched: watchesJobs(of: report.name), now: now)
+            let report: PodReport = addingJobOutcomes(to: report)
             podReports.add(report, dueAt: now + (pod.map { PodReportQueue.delay(of: report, jobPod: $0) } ?? .zero))
         }
         sendPodReports()

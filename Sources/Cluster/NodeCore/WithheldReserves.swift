@@ -1,5 +1,5 @@
-// A pod gets no further queue jobs during `drain --finish` of its node, and while one of its sidecars is replaced. Its
-// reserve commands are held back, as if the queues were empty.
+// A pod gets no further queue jobs during `drain --finish` of its node, while one of its sidecars is replaced, and while
+// it rests after failed jobs in a rollout. Its reserve commands are held back, as if the queues were empty.
 import Model
 import Protocol
 import Queues
@@ -72,7 +72,7 @@ extension NodeCore {
     }
 
     private func isPaused(_ pod: String) -> Bool {
-        podReserves.pausedPods.contains(pod) || state.scheduling.has(.finishing, options.id)
+        podReserves.pausedPods.contains(pod) || state.scheduling.has(.finishing, options.id) || leavesJobsToOldPods(pod)
     }
 
     mutating func pauseReserves(of pod: String, _ isPaused: Bool) {

@@ -140,6 +140,21 @@ struct PodFault: Sendable {
     }
 }
 
+extension SchedulingMachine {
+    /// Whether the pod is new in a rollout in which all jobs of a new pod have failed.
+    package func sharesFailedJobs(_ pod: PodRecord) -> Bool {
+        workload(of: pod).map { $0.history.open?.verdict.hasFailedJobs == true && !$0.isOutdated(pod) } ?? false
+    }
+
+    /// Whether the pod is new in an open rollout, and an old pod is ready to work in its place.
+    package func hasOldSubstitute(_ pod: PodRecord) -> Bool {
+        guard let workload = workload(of: pod), workload.history.open != nil, !workload.history.isReturn,
+            !workload.isOutdated(pod)
+        else { return false }
+        return pods(ownedBy: workload.id.owner).contains { $0.isReady && !$0.deleting && workload.isOutdated($0) }
+    }
+}
+
 extension ContainerStatus {
     fileprivate var isBackingOff: Bool { state == .waiting(reason: "CrashLoopBackOff") }
 }

@@ -95,7 +95,10 @@ extension SchedulingMachine {
         guard let pod = pod(named: verdict.pod) else { return nil }
         let causes: [ContainerNotice.Kind] = [.crashLoop, .outOfMemory, .failingJobs, .readinessProbe]
         let notices: [ContainerNotice] = pod.status.recordedFindings.notices.filter { causes.contains($0.kind) }
-        return (notices.map(\.text) + [pod.status.message] + pod.pendingReasons).first { !$0.isEmpty }
+        let error: String? = (notices.map(\.text) + [pod.status.message] + pod.pendingReasons).first { !$0.isEmpty }
+        return error.map {
+            $0 + (verdict.hasFailedJobs ? "; if jobs were buried, `coterie queue kick` returns them" : "")
+        }
     }
 }
 

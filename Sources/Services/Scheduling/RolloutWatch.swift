@@ -62,6 +62,8 @@ struct RolloutWatch: Sendable {
             !isNewChange
             && (hasOldPodCrashed
                 || seen.contains { !$0.watch.isCurrent && !$0.watch.isSpent && $0.watch.hasJustCrashed })
+        // A change can open a second time, when its template gets its first pods.
+        if open == nil { change = nil }
         if isNewChange, let open {
             (change, trial, records, failingSince) = ((open.number, open.milliseconds), ElectionTrial(), [], nil)
             mostCounted = seen.count { $0.watch.isCurrent && $0.pod.isUp && $0.watch.fault == nil }
@@ -72,6 +74,10 @@ struct RolloutWatch: Sendable {
         // Otherwise the leader goes last, so that the leadership can pass only to a new pod.
         orders = trialOrders ?? ElectionTrial.Orders(spared: outdated.count > 1 ? Set([leader].compactMap(\.self)) : [])
         verdict = open.map { judge(workload, seen, after: $0.verdict, isOnTrial: trialOrders != nil, now: now) }
+        if let open, verdict?.isInTrouble == true {
+            let blamed: PodRecord? = pods.first { $0.name == verdict?.pod }
+            verdict?.hasFailedJobs = open.verdict.hasFailedJobs || blamed?.failsAllJobs == true
+        }
     }
 
     private mutating func judge(
@@ -113,7 +119,10 @@ struct RolloutWatch: Sendable {
         } else if isOnTrial, counted > 0 {
             verdict.reason = "a new pod must lead for \(workload.minReadyTime)"
         }
-        if last.state == .failed, !hasAdvanced, verdict.isInTrouble { return last }
+        if last.state == .failed, !hasAdvanced, verdict.isInTrouble {
+            verdict.state = .failed
+            return verdict.pod == last.pod ? last : verdict
+        }
         if let deadline = workload.progressDeadline {
             guard now - progressedAt >= deadline else { return verdict }
             let waiting =

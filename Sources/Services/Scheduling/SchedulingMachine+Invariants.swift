@@ -25,8 +25,8 @@ extension SchedulingMachine {
             precondition(
                 !workload.earlier.contains(workload.definition.template), "an earlier template differs from this one")
             precondition(
-                workload.history.open != nil || workload.history.unprovenObjects.isEmpty,
-                "only an open rollout has values that are not proven")
+                workload.history.open != nil || workload.replicas == 0 || workload.history.unprovenObjects.isEmpty,
+                "pods have values that are not proven only during a rollout")
         }
         for record in records where record.node != nil && !record.status.phase.isTerminal {
             for (name, _) in record.spec.volumeClaims {

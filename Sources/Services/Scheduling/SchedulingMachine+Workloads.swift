@@ -191,6 +191,7 @@ extension SchedulingMachine {
         case .success(let plan): new = plan
         }
         if present != nil && isByClient { record.generation += 1 }
+        if record.replicas > 0, record.history.reopenIfUntested() { changedRollouts.insert(record.name) }
         store(record)
         insert(new, record.id.owner, index: index, now: now)
         return present == nil ? .created([]) : .done

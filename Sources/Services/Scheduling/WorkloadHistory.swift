@@ -25,6 +25,8 @@ public struct RolloutVerdict: Hashable, Sendable {
     public var pod: String = ""
     /// A new pod has crashed while it led its election. The leadership is not handed over a second time.
     var isLeaderCrash: Bool = false
+    /// All queue jobs of a new pod have failed. Its replacement does not count merely because it is idle.
+    var hasFailedJobs: Bool = false
 
     public var isInTrouble: Bool { state == .stalled || state == .failed }
 }
@@ -95,10 +97,18 @@ public struct WorkloadHistory: Hashable, Sendable {
             .suffix(WorkloadHistory.objectLimit)
     }
 
-    mutating func conclude(_ verdict: RolloutVerdict) {
+    /// - Parameter hasPods: false if the workload wants no pods. Its rollout then completes, but proves nothing.
+    mutating func conclude(_ verdict: RolloutVerdict, hasPods: Bool = true) {
         guard let change = open else { return }
         changes[changes.count - 1].verdict = verdict
-        if verdict.state == .complete { (provenShape, unproven) = (change.shape, []) }
+        if verdict.state == .complete, hasPods { (provenShape, unproven) = (change.shape, []) }
+    }
+
+    /// Opens the latest change again if it has completed without pods. Returns whether it has.
+    mutating func reopenIfUntested() -> Bool {
+        guard !changes.isEmpty, open == nil, !isReturn else { return false }
+        changes[changes.count - 1].verdict = RolloutVerdict(state: .progressing)
+        return true
     }
 }
 
@@ -163,7 +173,7 @@ extension SchedulingMachine {
         guard var record = workload(id), record.step == step, let change = record.history.open,
             change.verdict != verdict
         else { return .unchanged }
-        record.history.conclude(verdict)
+        record.history.conclude(verdict, hasPods: record.replicas > 0)
         store(record)
         changedRollouts.insert(record.name)
         return .done

@@ -8,13 +8,15 @@ extension RolloutVerdict {
         writer.text(reason, max: SchedulingLimits.reasonBytes)
         writer.text(pod, max: Limits.nameBytes)
         writer.bool(isLeaderCrash)
+        writer.bool(hasFailedJobs)
     }
 
     init(decoding reader: inout ByteReader) throws(WireError) {
         self.init(
             state: try reader.named("verdict of a rollout"),
             reason: try reader.string(max: SchedulingLimits.reasonBytes),
-            pod: try reader.string(max: Limits.nameBytes), isLeaderCrash: try reader.bool())
+            pod: try reader.string(max: Limits.nameBytes), isLeaderCrash: try reader.bool(),
+            hasFailedJobs: try reader.bool())
     }
 }
 

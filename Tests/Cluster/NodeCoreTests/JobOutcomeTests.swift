@@ -8,12 +8,13 @@ import Testing
 @Suite struct JobOutcomeTests {
     private var outcomes = JobOutcomes()
 
-    private mutating func report(updates: Int = 0) -> Bool {
+    private mutating func report(updates: Int = 0, inheritsFault: Bool = false) -> Bool {
         var container = ContainerStatus(name: "worker", state: .running, ready: true)
         container.updateCount = updates
         let status = PodStatus(phase: .running, containers: [container])
         let report = PodReport(name: "p", uid: 1, generation: 1, node: NodeID(high: 1, low: 1), status: status)
-        return !outcomes.adding(to: report, isWatched: true, now: .zero).status.recordedFindings.isEmpty
+        return !outcomes.adding(to: report, isWatched: true, inheritsFault: inheritsFault, now: .zero).status
+            .recordedFindings.isEmpty
     }
 
     private mutating func fail(_ ids: UInt64...) {
@@ -46,6 +47,24 @@ import Testing
             seen.append(report())
         }
         #expect(seen.firstIndex(of: true) == 20)
+    }
+
+    @Test mutating func aPodAtFaultRestsLongerAfterEachFailure() {
+        _ = report()
+        var rests: [Int64?] = []
+        for id in 1...13 as ClosedRange<UInt64> {
+            fail(id)
+            rests.append((0...999).first { !outcomes.isResting("p", now: .zero + .seconds($0)) })
+        }
+        #expect(rests == [0, 0, 1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300])
+    }
+
+    @Test mutating func anInheritedFaultLastsUntilASuccess() {
+        let first = report(inheritsFault: true)
+        let idle = news(at: 600)
+        outcomes.count(.delete(id: 9, lease: 1), of: "p", now: .zero)
+        let later = news(at: 601)
+        #expect(first && idle.isEmpty && later == [false])
     }
 
     @Test mutating func aSuccessCountsUntilTheNextUpdate() {

@@ -92,6 +92,31 @@ import Wire
         #expect(verdict(web) == .complete)
     }
 
+    @Test func aFailureNamesAPodThatIsStillThere() {
+        var web = running()
+        web.definition.maxSurge = .pods(2)
+        web.apply(3, image: "loop")
+        web.settle()
+        #expect(web.workload?.history.open?.verdict.pod == "web-3" && verdict(web) == .failed)
+        web.definition.maxSurge = .pods(1)
+        web.apply(3, image: "loop")
+        web.world.apply(.deletePods(["web-3"]))
+        web.settle()
+        #expect(web.workload?.history.open?.verdict.pod == "web-4" && verdict(web) == .failed)
+    }
+
+    @Test(arguments: ["loop", "v2"]) func aTemplateIsProvenOnlyByItsPods(image: String) {
+        var web = running(deadline: 10)
+        web.apply(0, image: image)
+        web.settle()
+        #expect(verdict(web) == .complete)
+        web.apply(2, image: image)
+        web.settle()
+        #expect(verdict(web) == (image == "loop" ? .failed : .complete))
+        web.apply(2, image: "bad")
+        #expect(advice(web)?.last == (image == "loop" ? "v1" : "deployment/web"))
+    }
+
     @Test func failingJobsDoNotHoldUpAReturn() throws {
         var web = running()
         web.apply(3, image: "loop")
