@@ -103,3 +103,9 @@ public struct WorkerScaling: Hashable, Sendable {
         self.jobsPerWorker = jobsPerWorker
     }
 }
+
+/// No sound pod could meet a progress deadline within `minReadySeconds`, and Kubernetes refuses one. Such a deadline
+/// therefore begins after that time.
+package func effectiveDeadline(_ seconds: Int, minReadySeconds: Int) -> Int {
+    seconds > minReadySeconds ? seconds : seconds + minReadySeconds
+}

@@ -366,6 +366,6 @@ package final class PodAgent {
 extension PodStatus {
     /// Whether a container has been restarted for another reason than an update, or was to be.
     fileprivate var hasCrashed: Bool {
-        containers.contains { $0.restartCount > $0.updateCount || $0.state == .waiting(reason: "CrashLoopBackOff") }
+        containers.contains { $0.restartCount > $0.updateCount || $0.isBackingOff }
     }
 }

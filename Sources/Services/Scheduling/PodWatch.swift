@@ -96,13 +96,13 @@ struct PodWatch: Sendable {
 struct PodFault: Sendable {
     /// Never quotes the pod's output.
     let text: String
-    /// How long the fault must last before it counts, because a sound pod may have it for a while.
-    let patience: TimeSpan
+    /// How long the fault must last before it stalls a rollout, because a sound pod may have it for a while.
+    let minimumDuration: TimeSpan
     /// Whether the pod's program is failing at this moment, as opposed to waiting for something.
     let isFailing: Bool
 
-    private init(_ text: String, patience: TimeSpan = .zero, isFailing: Bool = false) {
-        (self.text, self.patience, self.isFailing) = (text, patience, isFailing)
+    private init(_ text: String, minimumDuration: TimeSpan = .zero, isFailing: Bool = false) {
+        (self.text, self.minimumDuration, self.isFailing) = (text, minimumDuration, isFailing)
     }
 
     /// - Parameter hasCrashed: false if the pod's notices of crashes are about containers that an update has replaced.
@@ -126,14 +126,15 @@ struct PodFault: Sendable {
         } else if hasRelapsed {
             self.init("\(pod.name) crashed after it had counted; delete that pod to try again", isFailing: true)
         } else if failsJobs {
-            self.init("all jobs of \(pod.name) fail", patience: .seconds(8), isFailing: true)
+            self.init("all jobs of \(pod.name) fail", minimumDuration: .seconds(8), isFailing: true)
         } else if !pod.isStandby, let container = status.containers.first(where: { isNoted($0, .readinessProbe) }) {
             self.init(
-                "the container \(container.name) of \(pod.name) fails its readiness probe", patience: .seconds(20))
+                "the container \(container.name) of \(pod.name) fails its readiness probe",
+                minimumDuration: .seconds(20))
         } else if PodStatus.imageFailureReasons.contains(status.reason) {
-            self.init("\(pod.name) cannot get its image", patience: .seconds(20))
+            self.init("\(pod.name) cannot get its image", minimumDuration: .seconds(20))
         } else if pod.isUnbound, !pod.pendingReasons.isEmpty {
-            self.init("\(pod.name) fits on no node", patience: .seconds(20))
+            self.init("\(pod.name) fits on no node", minimumDuration: .seconds(20))
         } else {
             return nil
         }
@@ -156,7 +157,7 @@ extension SchedulingMachine {
 }
 
 extension ContainerStatus {
-    fileprivate var isBackingOff: Bool { state == .waiting(reason: "CrashLoopBackOff") }
+    package var isBackingOff: Bool { state == .waiting(reason: "CrashLoopBackOff") }
 }
 
 extension PodRecord {

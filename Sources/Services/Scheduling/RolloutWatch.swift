@@ -110,7 +110,7 @@ struct RolloutWatch: Sendable {
 
         var verdict = RolloutVerdict(state: .progressing)
         if let fault = faults.first(where: { $0.pod == last.pod && last.isInTrouble })
-            ?? faults.first(where: { now - $0.since >= $0.what.patience })
+            ?? faults.first(where: { now - $0.since >= $0.what.minimumDuration })
         {
             verdict = RolloutVerdict(state: .stalled, reason: fault.what.text, pod: fault.pod)
         } else if last.isInTrouble, !hasAdvanced, counted < max(new.count, 1) {
@@ -145,9 +145,9 @@ struct RolloutWatch: Sendable {
 extension WorkloadRecord {
     var minReadyTime: TimeSpan { .seconds(Int64(definition.minReadySeconds)) }
 
-    /// Kubernetes refuses a deadline that no sound pod could meet. Here such a one begins after `minReadySeconds`.
     fileprivate var progressDeadline: TimeSpan? {
-        let least: Int = definition.minReadySeconds
-        return definition.progressDeadlineSeconds.map { .seconds(Int64($0 > least ? $0 : $0 + least)) }
+        definition.progressDeadlineSeconds.map {
+            .seconds(Int64(effectiveDeadline($0, minReadySeconds: definition.minReadySeconds)))
+        }
     }
 }
