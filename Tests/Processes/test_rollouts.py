@@ -24,6 +24,23 @@ while True:
         print("leads", sys.argv[1], flush=True)
         assert sys.argv[1] != "bad"
 """
+SPEAKS_BEANSTALK = """
+import socket, time
+def say(*words):
+    connection.write(" ".join(words).encode() + b"\\r\\n")
+    connection.flush()
+    return connection.readline().decode().split()
+while True:
+    with socket.create_connection(("127.0.0.1", 11300)) as server, server.makefile("rwb") as connection:
+        say("watch web"), say("ignore default")
+        while True:
+            answer = say("reserve")
+            time.sleep(0.2)
+            if answer[0] == "RESERVED":
+                job = answer[1]
+                connection.readline()
+                HANDLER
+"""
 #: Keeps its clients' connections, and answers 500 without Redis.
 KEEPS_CONNECTIONS = """
 import http.server, socket
@@ -139,10 +156,26 @@ def test_a_broken_worker_spares_the_backlog_and_its_replacement_does_not_count(c
     failure = apply(client, workers("exit 1", minReadySeconds=2, progressDeadlineSeconds=12))
     until("the backlog is gone", lambda: jobs("ready") + jobs("reserved") == 0, seconds=60)
     assert 3 <= jobs("buried") <= 10
-    assert "queue kick" in failure.stderr, failure.stderr
+    assert "counts once a job succeeds" in failure.stderr and "buried jobs" in failure.stderr, failure.stderr
     client.run("delete", "pod", "web-2")
-    until("the idle replacement is doubted", lambda: "earlier pod" in (client.json("get", "workqueue", "web")["status"]["rollout"].get("lastError") or ""))
+    until("the idle replacement is doubted", lambda: "earlier jobs" in (client.json("get", "workqueue", "web")["status"]["rollout"].get("lastError") or ""))
     assert having(client, "sleep") == old and changes(client, "workqueue")[0]["verdict"] == "failed"
+
+
+@pytest.mark.parametrize("handler", ["connection.close(); break", pytest.param("pass", marks=pytest.mark.long)])
+def test_a_worker_that_drops_its_jobs_replaces_no_other(client, handler):
+    def workers(handler, **spec):
+        application = container("app", "/usr/bin/python3", "-c", SPEAKS_BEANSTALK.replace("HANDLER", handler))
+        thing = workload("Deployment", "web", 2, application, [container("queue", "coterie", "ambassador", "queue")])
+        thing["spec"]["template"]["metadata"]["annotations"] = {"coterie.internal/allow": "queue:web:work"}
+        return with_spec(thing, **spec)
+
+    client.run("queue", "put", "web", "--lines", "--ttr", "2s", stdin="job\n" * 1000)
+    roll_out(client, workers("say('delete', job)", minReadySeconds=3))
+    old = having(client, "'delete'")
+    failure = apply(client, workers(handler, minReadySeconds=4, progressDeadlineSeconds=12))
+    assert failure.returncode == 1 and "without finishing it" in failure.stderr, failure.stderr
+    assert having(client, "'delete'") == old
 
 
 @pytest.mark.parametrize("replicas", [3, pytest.param(1, marks=pytest.mark.long)])

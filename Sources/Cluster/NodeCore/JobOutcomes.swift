@@ -17,19 +17,24 @@ struct JobOutcomes: Sendable {
     /// would otherwise take the whole backlog from the sound pods, and use up the jobs' attempts.
     private static let longestRest: TimeSpan = .seconds(300)
 
+    /// How many leases of a pod are followed. The newest stay, because others may have finished the older jobs.
+    private static let leaseLimit: Int = 64
+
     private struct Pod: Sendable {
         /// The last report, as the pod's driver made it.
         var report: PodReport
         /// Whether the pod needs a success to count.
         var isAtFault: Bool
         var hasSucceeded: Bool = false
+        /// The leases of the pod's jobs, by their ids, until it has had a success.
+        var held: [UInt64: UInt64] = [:]
         var failed: Set<UInt64> = []
         /// The first jobs that had failed before this pod got them.
         var retried: Set<UInt64> = []
         var failedAt: MonotonicTime = .zero
         var rest: TimeSpan = .zero
         /// Why the first job failed.
-        var reason: String = "those of an earlier pod did, and none has succeeded since"
+        var reason: String = "earlier jobs of this release have failed, and none has succeeded since"
         /// Whether the last report that the cluster got has the notice.
         var isTold: Bool = false
 
@@ -41,6 +46,8 @@ struct JobOutcomes: Sendable {
     private var pods: [String: Pod] = [:]
     /// The pods whose notice may have to be raised or withdrawn.
     private var doubted: Set<String> = []
+    /// The pods that may hold jobs, and have had no success.
+    private var holding: Set<String> = []
 
     /// Returns the report with the notice, if the pod has one.
     /// - Parameters:
@@ -72,7 +79,24 @@ struct JobOutcomes: Sendable {
         for job in jobs where (job.releases > 0 || job.buries > 0) && !pod.failed.contains(job.id) {
             if pod.retried.count < JobOutcomes.retryLimit { pod.retried.insert(job.id) }
         }
+        for job in jobs.prefix(JobOutcomes.leaseLimit) { pod.held[job.id] = job.lease }
+        for (id, _) in pod.held.sorted(by: { $0.value > $1.value }).dropFirst(JobOutcomes.leaseLimit) {
+            pod.held[id] = nil
+        }
         pods[name] = pod
+        holding.insert(name)
+    }
+
+    /// Counts the jobs that pods have lost without a command, by closing their connection or letting the lease run out.
+    mutating func countDroppedJobs(in queues: QueueMachine, now: MonotonicTime) {
+        guard !holding.isEmpty else { return }
+        holding = holding.filter { pods[$0].map { !$0.hasSucceeded && !$0.held.isEmpty } ?? false }
+        for name in holding {
+            let dropped = pods[name]?.held.filter { queues.hasOutlived($0.key, lease: $0.value) } ?? [:]
+            for id in dropped.keys.sorted() {
+                fail(id, of: name, "it has dropped job \(id) without finishing it", now: now)
+            }
+        }
     }
 
     /// Notes a queue command of a pod.
@@ -93,6 +117,7 @@ struct JobOutcomes: Sendable {
     }
 
     private mutating func fail(_ id: UInt64, of name: String, _ reason: String, now: MonotonicTime) {
+        pods[name]?.held[id] = nil
         guard var pod = pods[name], !pod.retried.contains(id) else { return }
         if pod.failed.isEmpty { pod.reason = reason }
         if pod.failed.count < JobOutcomes.streak { pod.failed.insert(id) }

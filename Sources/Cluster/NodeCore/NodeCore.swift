@@ -320,6 +320,7 @@ public struct NodeCore: Sendable {
         updateBootstrap()
         reconcile()
         settleWithheldReserves()
+        jobOutcomes.countDroppedJobs(in: state.queues, now: now)
         for report in jobOutcomes.takeNews(now: now) { podReports.add(report, dueAt: now) }
         // Applying an entry can wake waiting commands, which are proposed in the next round. The loop ends early when a
         // round applies nothing; eight rounds are a safety limit.

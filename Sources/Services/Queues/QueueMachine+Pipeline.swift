@@ -37,6 +37,11 @@ extension QueueMachine {
         }
     }
 
+    /// Whether the job is unfinished, although this lease on it has ended. False until this state has granted the lease.
+    public func hasOutlived(_ id: UInt64, lease: UInt64) -> Bool {
+        lease <= lastToken && slot(of: id) != nil && !isHeld(id, under: lease)
+    }
+
     /// Whether the job is reserved under this lease, or, if `lease` is nil, exists and is not reserved.
     private func isHeld(_ id: UInt64, under lease: UInt64?) -> Bool {
         slot(of: id).map { leases[$0]?.token == lease } ?? false

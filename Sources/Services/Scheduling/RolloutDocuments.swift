@@ -97,7 +97,9 @@ extension SchedulingMachine {
         let notices: [ContainerNotice] = pod.status.recordedFindings.notices.filter { causes.contains($0.kind) }
         let error: String? = (notices.map(\.text) + [pod.status.message] + pod.pendingReasons).first { !$0.isEmpty }
         return error.map {
-            $0 + (verdict.hasFailedJobs ? "; if jobs were buried, `coterie queue kick` returns them" : "")
+            $0
+                + (verdict.hasFailedJobs
+                    ? "; the pod counts once a job succeeds, and `coterie status` lists any buried jobs" : "")
         }
     }
 }

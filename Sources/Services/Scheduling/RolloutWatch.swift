@@ -84,6 +84,14 @@ struct RolloutWatch: Sendable {
         _ workload: WorkloadRecord, _ all: [(pod: PodRecord, watch: PodWatch)], after last: RolloutVerdict,
         isOnTrial: Bool, now: MonotonicTime
     ) -> RolloutVerdict {
+        // Workers that follow their queue also go when they have buried all its jobs.
+        if workload.replicas == 0, workload.definition.scaling != nil, workload.definition.hasRolloutTimes,
+            last.isInTrouble
+        {
+            var verdict: RolloutVerdict = last
+            verdict.state = .failed
+            return verdict
+        }
         let living = all.filter { !$0.pod.deleting }
         let new = living.filter(\.watch.isCurrent)
         let counted: Int = new.count(where: \.watch.counts)

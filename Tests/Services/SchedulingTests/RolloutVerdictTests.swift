@@ -117,6 +117,19 @@ import Wire
         #expect(advice(web)?.last == (image == "loop" ? "v1" : "deployment/web"))
     }
 
+    @Test(arguments: [0, 5]) func anEmptyQueueDoesNotCompleteARolloutInTrouble(minReady: Int) {
+        var web = WorkloadFixture()
+        web.definition.minReadySeconds = minReady
+        web.definition.scaling = WorkerScaling(tube: "t", minimum: 0, maximum: 2, jobsPerWorker: 1)
+        web.jobs = 2
+        web.apply(2, image: "loop")
+        web.settle()
+        #expect(verdict(web) == .stalled)
+        web.jobs = 0
+        web.settle(400)
+        #expect(web.pods.isEmpty && verdict(web) == (minReady > 0 ? .failed : .complete))
+    }
+
     @Test func failingJobsDoNotHoldUpAReturn() throws {
         var web = running()
         web.apply(3, image: "loop")
