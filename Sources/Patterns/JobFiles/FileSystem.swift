@@ -81,6 +81,15 @@ package func openDirectory(_ path: ArraySlice<String>, below top: Int32) -> Int3
     return directory
 }
 
+/// Follows no link. Nil if there is no such file.
+func fileStatus(_ path: [String], below top: Int32) -> stat? {
+    let parent: Int32 = openDirectory(path.dropLast(), below: top)
+    guard parent >= 0 else { return nil }
+    defer { close(parent) }
+    var info = stat()
+    return fstatat(parent, path.last ?? ".", &info, AT_SYMLINK_NOFOLLOW) == 0 ? info : nil
+}
+
 func fileKind(of name: String, in directory: Int32) -> mode_t? {
     var info = stat()
     return fstatat(directory, name, &info, AT_SYMLINK_NOFOLLOW) == 0 ? info.kind : nil

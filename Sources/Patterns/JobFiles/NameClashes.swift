@@ -1,8 +1,8 @@
-// Records the output files that were not delivered because another shard had written a file of the same name.
+// Records the output files that were not delivered under their names, because other returned files have those.
 import Model
 
 package struct NameClashes: Sendable {
-    private var first: String?
+    private var first: (problem: String, outcome: String)?
     private var count: Int = 0
 
     package init() {}
@@ -11,7 +11,16 @@ package struct NameClashes: Sendable {
     ///   - name: the file's path, already quoted.
     ///   - first: the shard that keeps the name.
     package mutating func add(_ name: String, first: String, second: String) {
-        if count == 0 { self.first = "\(first) and \(second) both wrote \(name)" }
+        add("\(first) and \(second) both wrote \(name)", "the first of each name and all other files are delivered")
+    }
+
+    /// Records a file that the disk takes for one with another name.
+    mutating func add(_ file: String, takenFor other: String, savedAs place: String) {
+        add("this disk takes \(file) for \(other), so it is saved as \(place)", "all other files are delivered")
+    }
+
+    private mutating func add(_ problem: String, _ outcome: String) {
+        first = first ?? (problem, outcome)
         count += 1
     }
 
@@ -20,10 +29,9 @@ package struct NameClashes: Sendable {
         first.map { first in
             CoterieError(
                 .conflict,
-                first + (count > 1 ? ", and \(count - 1) more \(count == 2 ? "file clashes" : "files clash")" : ""),
-                hint:
-                    "the first of each name and all other files are delivered; put the input's name, or with --index $COTERIE_SHARD, into the file's name"
-            )
+                first.problem
+                    + (count > 1 ? ", and \(count - 1) more \(count == 2 ? "file clashes" : "files clash")" : ""),
+                hint: "\(first.outcome); put the input's name, or with --index $COTERIE_SHARD, into the file's name")
         }
     }
 }

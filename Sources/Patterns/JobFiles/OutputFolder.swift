@@ -7,7 +7,8 @@ import Transport
 /// A shard's archive is unpacked into a hidden directory and checked. Only then are its files renamed into place, so
 /// each appears whole, and a damaged archive changes nothing. Files from before the job are replaced. No link is
 /// followed. If two shards write the same name, the first shard's file is kept, and ``clashes`` records the conflict so
-/// that the caller can report the delivery as failed.
+/// that the caller can report the delivery as failed. Two names that only this disk takes for one are such a conflict
+/// too, but the second file is kept under another name.
 ///
 /// Calls block. Make them on any thread, one at a time, including those of the installations.
 package final class OutputFolder: @unchecked Sendable {
@@ -27,6 +28,10 @@ package final class OutputFolder: @unchecked Sendable {
     private let top: Int32
     private let describe: @Sendable (Int) -> String
     private var owners: [[UInt8]: Owner] = [:]
+    /// The paths of what has been installed, by which a second spelling finds the first.
+    private var byInode: [ino_t: [String]] = [:]
+    private var byLikeness: [String: [[String]]] = [:]
+    private var respellings: Respellings = Respellings()
 
     /// Creates the directory if it is missing.
     /// - Parameter describe: names a shard in errors, for example with its input file.
@@ -84,7 +89,7 @@ package final class OutputFolder: @unchecked Sendable {
                 visits += 1
                 if entry.mayBeDirectory, fileStatus(path + "/" + name)?.kind == S_IFDIR {
                     folders.append(name + "/")
-                } else {
+                } else if fileStatus(path + "/" + name).flatMap(installed) == nil {
                     others.append(name)
                 }
             }
@@ -136,6 +141,7 @@ package final class OutputFolder: @unchecked Sendable {
             self.shard = shard
             writer = TreeWriter(
                 into: place, label: "the archive of \(staging.folder.describe(shard))", modes: staging.modes)
+            writer.respellingTag = OutputFolder.tag(of: shard)
         }
 
         deinit { discard(writer.written) }
@@ -149,6 +155,7 @@ package final class OutputFolder: @unchecked Sendable {
             defer { discard(left) }
             try writer.finish()
             let items: [TreeWriter.Written] = staging.folder.withoutClashes(left, of: shard)
+            staging.folder.respell(items, of: shard, unpackedBy: writer, in: staging.descriptor)
             for item in items { try staging.folder.check(item, of: shard) }
             for item in items { try staging.folder.move(item, of: shard, from: staging.descriptor) }
             if items.count == left.count { left = left.filter(\.isDirectory) }
@@ -170,43 +177,89 @@ package final class OutputFolder: @unchecked Sendable {
             guard let owner = owners[key], owner.shard != shard, !(owner.isDirectory && item.isDirectory) else {
                 return true
             }
-            clashes.add(shown(item), first: describe(owner.shard), second: describe(shard))
+            clashes.add(shown(item.path), first: describe(owner.shard), second: describe(shard))
             if item.isDirectory { folders.append(key + [UInt8(ascii: "/")]) }
             return false
         }
     }
 
+    private static func tag(of shard: Int) -> String { shard == merge ? "the-merge" : "shard-\(shard)" }
+
+    /// Chooses other names for the items that the disk takes for files of other shards, and records those as clashes,
+    /// together with the ones that `writer` has found within the archive.
+    private func respell(_ items: [TreeWriter.Written], of shard: Int, unpackedBy writer: TreeWriter, in staging: Int32)
+    {
+        func report(_ wanted: [String], takenFor other: [String]?, of owner: Int, savedAs place: [String]) {
+            clashes.add(
+                "\(shown(wanted)) of \(describe(shard))",
+                takenFor: "\(other.map(shown) ?? "another file") of \(describe(owner))", savedAs: shown(place))
+        }
+        for (wanted, saved) in writer.respelled where owners[Respellings.key(saved)] == nil {
+            let likeness: String = Respellings.likeness(wanted)
+            let other: [String]? = items.first { Respellings.likeness($0.path) == likeness }?.path
+            report(wanted, takenFor: other, of: shard, savedAs: respellings.place(of: saved))
+        }
+        let staged: Set<[UInt8]> = Set(writer.written.map(\.key))
+        for item in items where owners[item.key] == nil {
+            let place: [String] = respellings.place(of: item.path)
+            guard let found = fileStatus(place, below: top), !(item.isDirectory && found.kind == S_IFDIR) else {
+                continue
+            }
+            // Some disks give each spelling an inode number of its own. They still find the staged item under the other one.
+            let other: [String]? =
+                installed(found)
+                ?? byLikeness[Respellings.likeness(place)]?.first {
+                    !staged.contains(Respellings.key($0)) && fileStatus($0, below: staging) != nil
+                }
+            guard let other, let owner = owners[Respellings.key(other)] else { continue }
+            respellings.add(item.path, tag: OutputFolder.tag(of: shard))
+            report(place, takenFor: other, of: owner.shard, savedAs: respellings.place(of: item.path))
+        }
+    }
+
+    /// The path under which this file was installed, if it was.
+    private func installed(_ file: stat) -> [String]? {
+        byInode[file.st_ino].flatMap { path in
+            fileStatus(path, below: top).map { ($0.st_dev, $0.st_ino) == (file.st_dev, file.st_ino) } == true
+                ? path : nil
+        }
+    }
+
     private func check(_ item: TreeWriter.Written, of shard: Int) throws(CoterieError) {
-        let parent: Int32 = openDirectory(item.path.dropLast(), below: top)
-        guard parent >= 0 else { return }
-        defer { close(parent) }
-        guard let kind = fileKind(of: item.name, in: parent), (kind == S_IFDIR) != item.isDirectory else { return }
+        let place: [String] = respellings.place(of: item.path)
+        guard let kind = fileStatus(place, below: top)?.kind, (kind == S_IFDIR) != item.isDirectory else { return }
         let blocker: String = kind == S_IFDIR ? "a directory" : kind == S_IFLNK ? "a link" : "a file"
         throw CoterieError(
-            .conflict, "cannot install \(shown(item)) of \(describe(shard)): \(blocker) has that name",
+            .conflict, "cannot install \(shown(place)) of \(describe(shard)): \(blocker) has that name",
             hint: "remove it, or choose another --out")
     }
 
     private func move(_ item: TreeWriter.Written, of shard: Int, from staging: Int32) throws(CoterieError) {
+        let place: [String] = respellings.place(of: item.path)
+        let name: String = place.last ?? ""
         func failure() -> CoterieError {
             let reason: String = errnoText()
-            return CoterieError(.failed, "cannot install \(shown(item)) of \(describe(shard)): \(reason)")
+            return CoterieError(.failed, "cannot install \(shown(place)) of \(describe(shard)): \(reason)")
         }
-        let target: Int32 = openDirectory(item.path.dropLast(), below: top)
+        let target: Int32 = openDirectory(place.dropLast(), below: top)
         guard target >= 0 else { throw failure() }
         defer { close(target) }
         if item.isDirectory {
-            guard mkdirat(target, item.name, item.mode) == 0 || errno == EEXIST else { throw failure() }
+            guard mkdirat(target, name, item.mode) == 0 || errno == EEXIST else { throw failure() }
         } else {
             let source: Int32 = openDirectory(item.path.dropLast(), below: staging)
             guard source >= 0 else { throw failure() }
             defer { close(source) }
-            guard renameat(source, item.name, target, item.name) == 0 else { throw failure() }
+            guard renameat(source, item.name, target, name) == 0 else { throw failure() }
         }
-        if owners[item.key] == nil { owners[item.key] = Owner(shard: shard, isDirectory: item.isDirectory) }
+        var info = stat()
+        if fstatat(target, name, &info, AT_SYMLINK_NOFOLLOW) == 0, info.st_ino != 0 { byInode[info.st_ino] = place }
+        guard owners[item.key] == nil else { return }
+        for key in [item.key, Respellings.key(place)] {
+            owners[key] = Owner(shard: shard, isDirectory: item.isDirectory)
+        }
+        byLikeness[Respellings.likeness(place), default: []].append(place)
     }
 
-    private func shown(_ item: TreeWriter.Written) -> String {
-        ([path] + item.path).joined(separator: "/").debugDescription
-    }
+    private func shown(_ place: [String]) -> String { ([path] + place).joined(separator: "/").debugDescription }
 }

@@ -17,7 +17,7 @@ package final class TreeWriter: @unchecked Sendable {
 
         var name: String { path.last ?? "" }
         /// The path as bytes, because strings treat different Unicode forms of an accented letter as equal.
-        var key: [UInt8] { Array(path.joined(separator: "/").utf8) }
+        var key: [UInt8] { Respellings.key(path) }
 
         /// Removes the item, and returns whether that worked. A directory is removed only if it is empty.
         @discardableResult
@@ -61,6 +61,11 @@ package final class TreeWriter: @unchecked Sendable {
     /// Whether the directory holds parts of an earlier version of the archive. If so, no entry may replace an existing
     /// file.
     var isRevising: Bool = false
+    /// If set, the directory was empty, and an entry that the disk takes for an earlier one is saved with this tag in its
+    /// name instead of replacing that.
+    var respellingTag: String?
+    private(set) var respelled: [(wanted: [String], saved: [String])] = []
+    private var respellings: Respellings = Respellings()
     /// The mapping from the archive's modification times to the times that ``finish()`` has given the files.
     package private(set) var times = ArrivalTimes([])
 
@@ -171,9 +176,10 @@ package final class TreeWriter: @unchecked Sendable {
 
     private func write(_ entry: TarEntry) throws(CoterieError) {
         if entry.kind == .misnamed { return try leaveOut(entry, "its name is not UTF-8") }
-        let path = try localPath(entry.path)
+        let wanted: [String] = try localPath(entry.path)
+        if isForJob { try makeParents(of: wanted) }
+        let path: [String] = freePlace(for: wanted, isDirectory: entry.kind == .directory)
         guard let name = path.last else { return }
-        if isForJob { try makeParents(of: path) }
         let parent = try openDirectory(path.dropLast())
         defer { close(parent) }
         mode = mode_t(entry.mode & allowedModes) | (isForJob && entry.kind == .directory ? 0o700 : 0)
@@ -203,7 +209,7 @@ package final class TreeWriter: @unchecked Sendable {
             status = symlinkat(target, parent, name)
         case .hardLink(let target):
             hasIndependentEntries = false
-            let other = try localPath(target)
+            let other: [String] = respellings.place(of: try localPath(target))
             let otherParent = try openDirectory(other.dropLast())
             defer { close(otherParent) }
             // Create hard links only to regular files. A symbolic link could lead out of the copy from its new
@@ -229,6 +235,16 @@ package final class TreeWriter: @unchecked Sendable {
             writtenIndexes[item.key] = written.count
             written.append(item)
         }
+    }
+
+    private func freePlace(for wanted: [String], isDirectory: Bool) -> [String] {
+        let path: [String] = respellings.place(of: wanted)
+        guard let respellingTag, !path.isEmpty, writtenIndexes[Respellings.key(path)] == nil,
+            let kind = fileStatus(path, below: place)?.kind, !(isDirectory && kind == S_IFDIR)
+        else { return path }
+        respellings.add(wanted, tag: "\(respellingTag)-\(respellings.count + 2)")
+        respelled.append((path, respellings.place(of: wanted)))
+        return respellings.place(of: wanted)
     }
 
     private func makeParents(of path: [String]) throws(CoterieError) {

@@ -51,6 +51,48 @@ extension OutputFolder {
         }
     }
 
+    /// A second link stands for the spelling under which a disk that ignores case finds the first file.
+    @Test func namesThatTheDiskTakesForOneAreBothKept() throws {
+        let box = try Sandbox()
+        let folder = try OutputFolder(path: box.path)
+        try folder.install(0, [file("d/Sox2", "mouse"), file("gene", "file")])
+        try box.sh("ln d/Sox2 d/SOX2; ln gene GENE")
+        for _ in 0..<2 { try folder.install(1, [file("d/SOX2", "human"), file("GENE/a", "below")]) }
+        #expect(try box.sh("cat d/SOX2 d/SOX2.~shard-1~ GENE GENE.~shard-1~/a") == "mousehumanfilebelow")
+        #expect(
+            folder.clashes.error?.message
+                == "this disk takes \"\(box.path)/d/SOX2\" of shard 1 for \"\(box.path)/d/Sox2\" of shard 0, "
+                + "so it is saved as \"\(box.path)/d/SOX2.~shard-1~\", and 1 more file clashes")
+        try box.sh("rm d/SOX2 GENE")
+        #expect(folder.otherFilesWarning() == nil)
+    }
+
+    @Test func suchNamesOfOneShardAreBothKept() throws {
+        let box = try Sandbox()
+        let folder = try OutputFolder(path: box.path)
+        let bytes: [UInt8] = try archive([file("Sox2", "mouse"), file("SOX2", "human")])
+        let installation = try folder.begin(shard: 4)
+        try installation.take(Array(bytes.prefix(1_024)))
+        try box.sh("cd .coterie-*; ln Sox2 SOX2")
+        try installation.take(Array(bytes.dropFirst(1_024)))
+        try box.sh("rm .coterie-*/SOX2")
+        try installation.finish()
+        #expect(try box.sh("ls -A; cat *") == "SOX2.~shard-4-2~\nSox2\nhumanmouse")
+        #expect(
+            folder.clashes.error?.message.contains("/SOX2\" of shard 4 for \"\(box.path)/Sox2\" of shard 4") == true)
+    }
+
+    @Test func similarNamesAreNoClashOnADiskThatTellsThemApart() throws {
+        let box = try Sandbox()
+        for _ in 0..<2 {
+            let folder = try OutputFolder(path: box.path)
+            try folder.install(0, [file("Sox2"), file("é"), file("a."), entry("b", .hardLink(to: "Sox2"))])
+            try folder.install(1, [file("SOX2"), file("sox2"), file("e\u{301}"), file("a"), file("c:\\NUL")])
+            #expect(folder.clashes.error == nil)
+        }
+        #expect(try box.sh("ls -A | wc -l") == "9\n")
+    }
+
     @Test func aBatchEndsAtItsFirstDamagedArchiveAndLeavesNothingHidden() throws {
         let box = try Sandbox()
         let folder = try OutputFolder(path: box.path)
