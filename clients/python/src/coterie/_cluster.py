@@ -16,6 +16,7 @@ from ._files import _here
 from ._files._archive import StrPath, Tree, project_tree
 from ._files._doubts import strictly
 from ._files._shard_files import pack_rows, pack_shards
+from ._files._windows import shipped_name
 from ._jobs import _chain
 from ._jobs._feeding import opening
 from ._jobs._job import Job, job_fields, job_path
@@ -31,6 +32,7 @@ def connect(
 ) -> Cluster:
     """Connects to the cluster of `coterie up` or `coterie login`, to the one with this name, or to these URLs.
 
+    `ssh://[USER@]HOST[:PORT][/NAME]` is the cluster of `up --hosts` that the account runs on that host, through the user's `ssh`.
     `ca` is the file with the cluster's certificate authority. A request fails if no node has served it for `timeout` seconds.
     By default that is 30 s, but work that is under way waits for up to an hour if the network is lost.
     """
@@ -85,7 +87,7 @@ def _input(options: Mapping[str, Any], shipped: Tree, query: dict[str, str]) -> 
     if args is not None:
         if input is not None or isinstance(args, str | bytes):
             raise ValueError("args must be a list, and cannot be combined with input")
-        words = [str(word) for word in args]
+        words = [word.as_posix() if isinstance(word, Path) else shipped_name(text := str(word), shipped) or text for word in args]
         if any("\0" in word for word in words):
             raise ValueError("an argument cannot contain a zero byte")
         input = "".join(f"{word}\0" for word in words)

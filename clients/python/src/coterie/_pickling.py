@@ -5,11 +5,14 @@ from __future__ import annotations
 import contextlib
 import functools
 import io
+import os
 import pickle
+import pkgutil
 import sys
 import weakref
 from collections import ChainMap
 from collections.abc import Callable, Iterable
+from pathlib import Path, PosixPath, WindowsPath
 from types import CodeType, FunctionType
 from typing import Any
 
@@ -40,6 +43,16 @@ _DISPATCHER = functools.singledispatch(int).__code__  # type: ignore[attr-define
 _SHORT_TEXT = 1024
 #: Begins a pickle of protocol 3. Only arguments that `are_plain` have it, and they refer to nothing in their callable's pickle.
 PLAIN_START = b"\x80\x03"
+
+
+def _portable_names() -> dict[int, str]:
+    """The names of the objects that would be pickled as parts of `nt` and `ntpath`, by their identities."""
+    names = {id(value): f"os:{name}" for name, value in vars(os).items() if getattr(value, "__module__", None) == "nt"}
+    names |= {id(value): f"os.path:{name}" for name in os.path.__all__ if callable(value := getattr(os.path, name))}
+    return names | {id(os.path): "os:path"}
+
+
+_OF_WINDOWS = _portable_names() if os.name == "nt" else {}
 
 
 def are_plain(values: Iterable[Any]) -> bool:
@@ -79,6 +92,13 @@ def reduce_code(code: CodeType, filename: str | None = None) -> tuple[object, ..
     return _make_code, (*cloudpickle.Pickler.dispatch_table[CodeType](code), filename)
 
 
+def reduce_for_any_system(obj: object) -> tuple[object, ...] | None:
+    """Paths, `os.path` and the functions of `os` are loaded as those of the reader's system."""
+    if type(obj) is PosixPath or type(obj) is WindowsPath:
+        return Path, (obj.as_posix(),)
+    return (pkgutil.resolve_name, (name,)) if _OF_WINDOWS and (name := _OF_WINDOWS.get(id(obj))) else None
+
+
 def _make_cached(function: Callable[..., object], parameters: dict[str, Any]) -> object:
     return functools.lru_cache(**parameters)(function)
 
@@ -116,7 +136,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             return _make_dispatcher, (obj.__wrapped__, dict(obj.registry))
         if kind is functools.cached_property:  # It has a lock before Python 3.12.
             return kind, (obj.func,), {"attrname": obj.attrname}
-        return reduce_marker(obj) or super().reducer_override(obj)
+        return reduce_for_any_system(obj) or reduce_marker(obj) or super().reducer_override(obj)
 
 
 class ResultPickler(Pickler):

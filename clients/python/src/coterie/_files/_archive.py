@@ -18,6 +18,7 @@ from .._errors import log
 from ._doubts import doubt
 from ._git import listed_paths
 from ._ignore_rules import IgnoreRule, parse_rules
+from ._windows import file_mode, is_windows
 
 StrPath = str | os.PathLike[str]
 
@@ -40,7 +41,7 @@ class Content:
     def of(path: Path) -> Content:
         with path.open("rb") as file:
             data, status = file.read(), os.fstat(file.fileno())
-        return Content(data, status.st_mode & 0o777, status.st_mtime_ns)
+        return Content(data, file_mode(status.st_mode & 0o777, data), status.st_mtime_ns)
 
 
 Source = Path | Content | Link
@@ -77,6 +78,8 @@ def project_tree(workdir: StrPath | None, files: Iterable[StrPath], base: Path =
         for name, item in contents.items():
             add_file(tree, (place / name).as_posix(), item)
     _check_links(links, tree)
+    if is_windows():
+        _check_scripts(tree)
     return tree
 
 
@@ -209,6 +212,24 @@ def write_archive(entries: Iterable[tuple[str, Source]]) -> IO[bytes]:
     return file
 
 
+def _start(file: IO[bytes]) -> bytes:
+    """The first line, where the mode depends on it."""
+    if not is_windows():
+        return b""
+    line = file.readline(256)
+    file.seek(0)
+    return line
+
+
+def _check_scripts(tree: Tree) -> None:
+    """Python reads any line ends, and its files are rarely started by their first line."""
+    for name, source in tree.items():
+        if isinstance(source, Path) and not name.endswith(".py") and source.is_file():
+            with source.open("rb") as file:
+                if (line := _start(file)).startswith(b"#!") and line.endswith(b"\r\n"):
+                    return doubt(f"the script {source} has the line ends of Windows, so it cannot start on a node (save it with LF)")
+
+
 def _add(archive: tarfile.TarFile, entry: tarfile.TarInfo, source: Source) -> None:
     def add(mode: int, mtime_ns: int, file: IO[bytes] | None = None) -> None:
         entry.mode, entry.mtime = mode & 0o777, mtime_ns // 10**9
@@ -224,9 +245,9 @@ def _add(archive: tarfile.TarFile, entry: tarfile.TarInfo, source: Source) -> No
         add(source.mode, source.mtime_ns, io.BytesIO(source.data))
     elif source.is_dir():
         entry.type, status = tarfile.DIRTYPE, source.stat()
-        add(status.st_mode, status.st_mtime_ns)
+        add(0o755 if is_windows() else status.st_mode, status.st_mtime_ns)
     else:
         with source.open("rb") as file:
             status = os.fstat(file.fileno())
             entry.size = status.st_size
-            add(status.st_mode, status.st_mtime_ns, file)
+            add(file_mode(status.st_mode, _start(file)), status.st_mtime_ns, file)

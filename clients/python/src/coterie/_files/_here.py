@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import os
+import posixpath
+import sys
 import time
 import warnings
 from collections.abc import Callable, Mapping
@@ -12,12 +14,27 @@ from typing import Any
 
 from .._errors import CoterieError, JobWarning
 from ._archive import StrPath
+from ._windows import is_windows, with_slashes
+
+
+def _on_nodes(here: bool | StrPath | None) -> str | None:
+    """On other systems than Linux an absolute path is that of the nodes: here it leads nowhere, or to something else."""
+    if sys.platform == "linux" or here is None or isinstance(here, bool):
+        return None
+    path = with_slashes(here)
+    return posixpath.normpath(path) if path.startswith("/") and not (is_windows() and path.startswith("//")) else None
 
 
 def directory(here: bool | StrPath | None) -> str | None:
     """The absolute path that `here` stands for."""
     if here is None or here is False:
         return None
+    if path := _on_nodes(here):
+        return path
+    if is_windows():
+        raise ValueError(
+            f"here={here!r} is a folder of this machine: pass its path on the nodes, such as '/home/ada/study', or use workdir="
+        )
     return os.path.realpath("." if here is True else here)
 
 
@@ -37,7 +54,7 @@ def fields(here: bool | StrPath | None) -> dict[str, str]:
     """The field `here`, and `hereIdentity`, which tells the directory from another one at the same path on a node."""
     if (path := directory(here)) is None:
         return {}
-    if not os.path.isdir(path):
+    if _on_nodes(here) or not os.path.isdir(path):
         return {"here": path}
     if not _mark(path):
         consequence = "a node with an equal local copy would use that"
@@ -47,6 +64,8 @@ def fields(here: bool | StrPath | None) -> dict[str, str]:
 
 
 def _umask() -> int:
+    if is_windows():
+        return 0o022  # It reports 0, which would let everyone write to the job's files.
     with contextlib.suppress(OSError):
         for line in Path("/proc/self/status").read_bytes().splitlines():
             if line.startswith(b"Umask:"):

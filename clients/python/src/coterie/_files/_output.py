@@ -13,6 +13,8 @@ from pathlib import Path, PurePosixPath
 
 from .._errors import CoterieError
 from ._archive import StrPath
+from ._places import Places, clash_error, is_real_folder
+from ._windows import is_windows, usable_name
 
 #: The search for files that the job did not write ends after so many.
 _OTHERS_LIMIT = 10_000
@@ -29,16 +31,15 @@ class OutputFolder:
         #: Who made each folder first.
         self._folders: dict[PurePosixPath, str] = {}
         self._clashes: dict[str, None] = {}
+        self._places = Places(self._top)
 
     @property
     def clash(self) -> CoterieError | None:
-        """Why the delivery has failed, if two shards have written one name."""
+        """Why the delivery has failed, if two shards have written one name, or a file has not got its name on this disk."""
         if not self._clashes:
-            return None
-        more = len(self._clashes) - 1
-        message = next(iter(self._clashes)) + (f", and {more} more {'file clashes' if more == 1 else 'files clash'}" if more else "")
+            return self._places.error()
         remedy = "put the input's name, or with index= $COTERIE_SHARD, into the file's name"
-        return CoterieError("conflict", message, f"the first of each name and all other files are delivered; {remedy}")
+        return clash_error([*self._clashes, *self._places.problems], f"the first of each name and all other files are delivered; {remedy}")
 
     def install(self, data: bytes, owner: str) -> None:
         """An archive with a name that cannot be used changes nothing. Names that another shard has written are left out."""
@@ -50,11 +51,12 @@ class OutputFolder:
             for path in entries:
                 self._check(path, entries, owner)
             for path, entry in entries.items():
-                (self._top / (path if entry.isdir() else path.parent)).mkdir(parents=True, exist_ok=True)
+                target = self._places.claim(path, entry.isdir(), owner)
                 for folder in (path, *path.parents) if entry.isdir() else path.parents:
                     self._folders.setdefault(folder, owner)
                 if not entry.isdir():
-                    self._write(archive, entry, self._top / path)
+                    self._write(archive, entry, target)
+                    self._places.note(target, owner)
                     self._owners[path] = owner
 
     def _is_taken(self, path: PurePosixPath, entry: tarfile.TarInfo, owner: str) -> bool:
@@ -70,8 +72,8 @@ class OutputFolder:
         if path.anchor or not path.parts or ".." in path.parts or is_below_file or entry.isdev():
             raise CoterieError("failed", f"the archive of {owner} has an invalid entry {entry.name!r}")
         for part in (*path.parents[:-1], path):
-            target = self._top / part
-            if os.path.lexists(target) and (target.is_dir() and not target.is_symlink()) != (part != path or entry.isdir()):
+            target = self._places.find(part, is_folder := part != path or entry.isdir(), owner)
+            if os.path.lexists(target) and is_real_folder(target) != is_folder:
                 message = f"cannot install {self._top / path} of {owner}: {target} is in the way"
                 raise CoterieError("conflict", message, "remove it, or choose another directory")
 
@@ -79,19 +81,30 @@ class OutputFolder:
         staged = target.with_name(f".coterie-{secrets.token_hex(8)}")
         try:
             if entry.issym():
-                staged.symlink_to(entry.linkname)
+                self._link(staged, entry.linkname, target)
             elif content := archive.extractfile(entry):
-                with open(os.open(staged, os.O_WRONLY | os.O_CREAT | os.O_EXCL, entry.mode & 0o777), "wb") as file:
+                mode = 0o666 if is_windows() else entry.mode & 0o777  # There a read-only file could not be replaced by the next run.
+                with open(os.open(staged, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
                     shutil.copyfileobj(content, file)
             staged.replace(target)
         finally:
             staged.unlink(missing_ok=True)
 
+    def _link(self, staged: Path, text: str, target: Path) -> None:
+        try:
+            staged.symlink_to(os.sep.join(map(usable_name, text.split("/"))))
+            staged.lstat()
+        except OSError:
+            if not is_windows():
+                raise
+            staged.write_bytes(os.fsencode(text))
+            self._places.problems.append(f"Windows makes links only in Developer Mode, so {target} is a file with the link's text")
+
     def _others(self) -> Iterator[str]:
         for directory, folders, files in os.walk(self._top):
             folders[:] = [name for name in folders if not name.startswith(".")]
-            paths = (PurePosixPath(Path(directory, name).relative_to(self._top)) for name in files if not name.startswith("."))
-            yield from (str(path) for path in paths if path not in self._owners)
+            paths = (Path(directory, name) for name in files if not name.startswith("."))
+            yield from (path.relative_to(self._top).as_posix() for path in paths if not self._places.is_installed(path))
 
     def doubt(self) -> str | None:
         """Why a strict job fails: it has returned no file, or the folder has other files too."""

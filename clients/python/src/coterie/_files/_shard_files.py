@@ -10,6 +10,7 @@ from typing import IO, Any
 
 from ._archive import Content, Source, StrPath, Tree, folder_contents, write_archive
 from ._doubts import doubt
+from ._windows import with_slashes
 
 
 def _matches(pattern: str) -> tuple[list[str], int]:
@@ -50,11 +51,11 @@ def _files(patterns: Iterable[StrPath]) -> Iterator[tuple[str, Path]]:
         raise TypeError("shard_files must be a list of paths or patterns")
     seen: set[str] = set()
     overshadowed: dict[str, str] = {}
-    for pattern in map(os.fsdecode, patterns):
+    for pattern in map(with_slashes, map(os.fsdecode, patterns)):
         if set(pattern) & set("*?") and os.path.isfile(pattern) and pattern in (others := glob.glob(pattern, recursive=True)):
             overshadowed |= dict.fromkeys(filter(os.path.isfile, others), pattern)
         matches, fixed = _matches(pattern)
-        for path in matches:
+        for path in (matches := list(map(with_slashes, matches))):
             if not os.path.exists(path):
                 doubt(f"left out {path}: the link leads to no file")
         if not (files := sorted(_chosen(pattern, matches), key=os.fsencode)):

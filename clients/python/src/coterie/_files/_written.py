@@ -12,10 +12,11 @@ import stat
 import threading
 import time
 from collections.abc import Iterator, Sequence
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
 from .._protocol import DIRECTORY, POD_PROGRAMS, File
 from ._archive import Stamp, StrPath, Tree, stamp
+from ._places import Places
 
 _MIRRORED_FOLDERS = 1000
 #: The clock of file times advances at least this often.
@@ -140,6 +141,7 @@ class Output:
         self._shipped: dict[str, Stamp | None] = {}
         self._written: dict[str, Stamp | None] = {}
         self._replaced: Path | None = None
+        self._places = Places(self._directory)
 
     def folders(self, shipped: Tree) -> Tree:
         """The folders within `out`, which workers get empty, because a script often makes the folders for its calls' files."""
@@ -161,13 +163,13 @@ class Output:
         notes = []
         with self._lock:
             for file in files:
-                if os.path.isabs(file.path) or ".." in Path(file.path).parts:
+                if (name := PurePosixPath(file.path)).anchor or ".." in name.parts:
                     raise ValueError(f"{worker} returned the file {file.path}, which is not within {self._directory}")
-                path, digest = self._directory / file.path, hashlib.sha256(file.data).digest()
+                path, digest = self._places.claim(name, False, worker), hashlib.sha256(file.data).digest()
                 other, other_digest = self._writers.get(file.path, (worker, digest))
                 is_unseen = path.is_file() and stamp(path) != self._shipped.get(file.path)
                 if is_unseen and stamp(path) != self._written.get(file.path):
-                    notes += self._keep(file)
+                    notes += self._keep(file, path)
                 elif is_unseen and other != worker and other_digest != digest:
                     shutil.copy(path, f"{path}.~{other}~")
                     self._versions.add(f"{path}.~{other}~")
@@ -175,6 +177,7 @@ class Output:
                         self._has_warned, kept = True, f"it has the last version, and {path.name}.~WORKER~ the others"
                         notes.append(f"several workers have written {path}, so {kept}: give each call files of its own")
                 _replace(path, file)
+                self._places.note(path, worker)
                 if (outdated := f"{path}.~{worker}~") in self._versions:
                     self._versions.remove(outdated)
                     Path(outdated).unlink(missing_ok=True)
@@ -182,14 +185,21 @@ class Output:
                 self._written[file.path] = stamp(path)
         return notes
 
+    def check(self) -> None:
+        """Raises if files have not got their names since the last check."""
+        with self._lock:
+            error, self._places.problems = self._places.error(), []
+        if error:
+            raise error
+
     def has_written(self, path: Path) -> bool:
         """Whether the file is as a call has returned it."""
         with self._lock:
             return path.is_relative_to(self._directory) and stamp(path) == self._written.get(path.relative_to(self._directory).as_posix())
 
-    def _keep(self, file: File) -> list[str]:
+    def _keep(self, file: File, path: Path) -> list[str]:
         """Saves the user's file, which the call has not seen and may have meant to extend. Warns of the first."""
-        path, notes = self._directory / file.path, []
+        notes = []
         if path.stat().st_size <= len(file.data) and file.data.startswith(path.read_bytes()):
             return []
         if self._replaced is None:
@@ -198,7 +208,7 @@ class Output:
             (self._replaced.parent / ".gitignore").write_text("*\n")
             problem = f"a call has replaced {path} without having its content, so such files are kept in {self._replaced}"
             notes.append(f"{problem}: ship a file that calls extend with files=, and remove old results first")
-        copy = self._replaced / file.path
+        copy = self._replaced / path.relative_to(self._directory)
         copy.parent.mkdir(parents=True, exist_ok=True)
         names = itertools.chain([str(copy)], (f"{copy}.~{number}~" for number in itertools.count(1)))
         shutil.copy2(path, next(name for name in names if not os.path.exists(name)))
@@ -206,7 +216,6 @@ class Output:
 
 
 def _replace(path: Path, file: File) -> None:
-    path.parent.mkdir(parents=True, exist_ok=True)
     temporary = path.with_name(f".coterie-{secrets.token_hex(6)}")
     try:
         with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o777 if file.is_executable else 0o666), "wb") as target:

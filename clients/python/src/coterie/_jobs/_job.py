@@ -277,7 +277,7 @@ class Job(Retrier):
 
     def save_failed_files(self, directory: StrPath) -> list[int]:
         """Writes the files of each failed shard's last attempt into `directory/failed-N`, and returns those shards."""
-        saved = []
+        saved, clash = [], None
         for shard in self._transport.patient().call("GET", f"{self._path}/failed")["shards"]:
             if archive := self._failed_archive(shard):
                 folder = OutputFolder(Path(directory, f"failed-{shard}"))
@@ -285,6 +285,9 @@ class Job(Retrier):
                 if warning := folder.other_files_warning():
                     warnings.warn(f"job {self.id}: {warning}", JobWarning, stacklevel=2)
                 saved.append(shard)
+                clash = clash or folder.clash
+        if clash:
+            raise clash
         return saved
 
     def checkpoints(self) -> list[Checkpoint]:
@@ -305,7 +308,7 @@ class Job(Retrier):
         deadline = time.monotonic() + _SAVING_SECONDS
         while time.monotonic() < deadline and any(item["saving"] for item in self._checkpoint_items()):
             time.sleep(0.25)
-        saved = []
+        saved, clash = [], None
         for shard in (checkpoint.shard for checkpoint in self.checkpoints() if checkpoint.size is not None):
             try:
                 archive = self._transport.patient().download(f"{self._path}/checkpoints/{shard}")[0]
@@ -314,8 +317,12 @@ class Job(Retrier):
                 if error.code != "notFound" or any(other.shard == shard for other in self.checkpoints()):
                     raise
                 continue
-            OutputFolder(Path(directory, f"checkpoint-{shard}")).install(archive, f"shard {shard}")
+            folder = OutputFolder(Path(directory, f"checkpoint-{shard}"))
+            folder.install(archive, f"shard {shard}")
             saved.append(shard)
+            clash = clash or folder.clash
+        if clash:
+            raise clash
         return saved
 
     def _update(self, parallel: int | str | None, changes: dict[str, Any]) -> None:

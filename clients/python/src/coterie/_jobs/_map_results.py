@@ -52,6 +52,8 @@ def values(transport: Transport, path: str, status: dict[str, Any], out: StrPath
     left_out = LeftOut()
     left_out.learn(transport, path, status)
     _outcomes.show_notes(left_out.notes(), warned)
+    if output:
+        output.check()
     return found
 
 

@@ -15,7 +15,7 @@ from typing import Any
 from .._connection._transport import Transport
 from .._connection._wait_limit import WaitLimit
 from .._connection._watch import STEP_SECONDS
-from .._errors import JobFailed, WorkerCrashed, check_process, log
+from .._errors import CoterieError, JobFailed, WorkerCrashed, check_process, log
 from .._files._archive import Tree
 from .._files._written import Output
 from .._jobs._job import Job
@@ -296,7 +296,7 @@ class Dispatcher:
             with self.notices.keeping():
                 self.copying.note_reply(answered, reply.news)
                 self._take_side_effects(reply, result, edits)
-        except OSError as error:
+        except (OSError, CoterieError) as error:
             return fail(groups[::-1], error)
         for group, own in answered:
             if isinstance(group.receiver, TimedFuture):
@@ -312,6 +312,7 @@ class Dispatcher:
             _outcomes.check_files(result.discarded, result.node, "pass out= to get them", self._warned, self._environment.is_unshipped)
         else:
             _outcomes.show_notes(self._output.write(reply.files, reply.worker), self._warned)
+            self._output.check()
 
     def _match(self, lane: Lane, groups: list[Group], outcomes: list[Outcome]) -> tuple[list[tuple[Group, list[Outcome]]], list[Group]]:
         """Divides a batch into the calls that have ended, with their outcomes, and those that must be sent again."""

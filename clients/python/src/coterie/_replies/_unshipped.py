@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from .._files._archive import is_key
+from .._files._windows import with_slashes
 from .._protocol import Look
 
 
@@ -17,12 +18,13 @@ def _lacking(look: Look) -> Iterator[str]:
     if not look.pattern:
         return filter(os.path.exists, [look.path])
     found = set(look.found)
-    return (os.path.join(look.path, name) for name in glob.iglob(look.pattern, root_dir=look.path, recursive=True) if name not in found)
+    names = map(with_slashes, glob.iglob(look.pattern, root_dir=look.path, recursive=True))
+    return (os.path.join(look.path, name) for name in names if name not in found)
 
 
 def _is_data(path: str) -> bool:
     """False for loaded code, environments, keys and this process's own output, which many listed folders have and no call misses."""
-    parts = path.split(os.sep)
+    parts = with_slashes(path).split("/")
     if {"__pycache__", "site-packages"}.intersection(parts) or os.path.exists(os.path.join(path, "pyvenv.cfg")):
         return False
     with contextlib.suppress(OSError):

@@ -141,7 +141,7 @@ class Inputs:
 
     def _read(self, path: str) -> bytes:
         status, real = os.stat(path), os.path.realpath(path)
-        if real in ("/", "/tmp", "/var/tmp", self._script) or real.split("/")[1] in ("dev", "proc", "sys"):
+        if real in ("/", "/tmp", "/var/tmp", self._script) or f"{real}/".startswith(("/dev/", "/proc/", "/sys/")):
             return b""
         if stat.S_ISREG(status.st_mode) and status.st_size <= _HASHED_BYTES:
             return hashlib.sha256(Path(path).read_bytes()).digest()

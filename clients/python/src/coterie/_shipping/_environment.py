@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import posixpath
 import secrets
 import shlex
 import site
@@ -114,10 +115,12 @@ class Environment:
             raise ValueError(f"the cache would not notice a new version of {requirements.unpinned[0]!r}: pin it, as in name==1.0")
         self.packages = Packages(options.get("packages", ()), is_automatic=not (requirements.tree or options.get("image") or python))
         self._project = Project(self._workdir, options.get("files", ()), out)
+        project = self._project
+        self.packer.shipped = lambda: project.tree
         if any(name.partition("/")[0] == DIRECTORY for name in self._project.tree):
             raise ValueError(f"{DIRECTORY} cannot be shipped, because the executor keeps its own files there: rename or ignore it")
         if here and python and "/" in python:
-            python = os.path.join(here, python)
+            python = posixpath.join(here, python)
         setup = requirements.tree | {f"{DIRECTORY}/setup": _setup_script(python, bool(requirements.tree))}
         # A cached setup does not see the project, so it cannot use an interpreter or a variable that names a file there.
         uses_project = any(os.path.normpath(path) in self._project.tree for path in (python, *env.values()) if isinstance(path, str))

@@ -21,7 +21,8 @@ from typing import Any, TypeVar
 from .. import _arrays
 from .._attributes import Place, index, is_marker
 from .._errors import JobWarning
-from .._pickling import CACHED, Pickler, are_plain, class_of, classes, is_importable, reduce_code, reduce_function
+from .._files._windows import is_windows, shipped_name
+from .._pickling import CACHED, Pickler, are_plain, class_of, classes, is_importable, reduce_code, reduce_for_any_system, reduce_function
 from .._protocol import Deferred
 from .._state import _definitions, _shared, _stable, _unchanged
 from .._state._references import References
@@ -51,6 +52,9 @@ class Packer:
         self._own_modules, self.is_stable = own_modules, is_stable
         self.by_name = by_name
         self._token: Callable[[object], int] = _stable.Tokens().of if is_stable else id
+        #: The names of the shipped files.
+        self.shipped: Callable[[], Container[str]] = tuple
+        self._has_changed_name = False
         self.store, self.references = Store(), References()
         self._objects: dict[int, Any] = {}
         #: With `is_stable`, the paths in the initializer and in definitions.
@@ -73,6 +77,17 @@ class Packer:
         packed = PackedFunction(self, function, sharing)
         self._last = (parts, len(sys.modules), packed.again()) if parts else None
         return packed
+
+    def name_for_nodes(self, obj: object) -> str | None:
+        """What takes the place of a string, if it names a shipped file with backslashes."""
+        if type(obj) is not str or not (name := shipped_name(obj, self.shipped())):
+            return None
+        if not self._has_changed_name:
+            self._has_changed_name, remedy = True, "use pathlib.Path if calls return such names"
+            warnings.warn(
+                f"calls get the names of shipped files with slashes, such as {name} for {obj}: {remedy}", JobWarning, stacklevel=1
+            )
+        return name
 
     def token(self, value: object) -> int:
         self._objects[token := self._token(value)] = value
@@ -168,7 +183,12 @@ class PackedFunction:
     def call(self, arguments: tuple[tuple[object, ...], dict[str, Any]]) -> tuple[Part, Part]:
         """The pickled arguments, and the definitions of the whole call."""
         args, kwargs = arguments
-        if not kwargs and not self._packer.is_stable and are_plain(args):
+        if (
+            not kwargs
+            and not self._packer.is_stable
+            and are_plain(args)
+            and not (is_windows() and any(map(self._packer.name_for_nodes, args)))
+        ):
             # This protocol numbers the objects in its memo, so the part can follow that of the callable.
             return pickle.dumps(arguments, 3), self.definitions
         pickler, needs = _CallPickler(self._packer, self._pickler), self._pickler.needs
@@ -184,6 +204,16 @@ class PackedFunction:
         return data, definitions
 
 
+def _with_names(packer: Packer, stand_ins: _stable.StandIns | None) -> Callable[[object], object]:
+    """A `persistent_id` is the only hook that sees strings."""
+
+    def stand_in(obj: object) -> object:
+        name = packer.name_for_nodes(obj)
+        return stand_ins(name or obj) if stand_ins else name
+
+    return stand_in
+
+
 class _PartPickler(Pickler):
     """Pickles several values, one part for each. The parts share a memo, so `load_parts` must read them together."""
 
@@ -191,13 +221,14 @@ class _PartPickler(Pickler):
 
     def __init__(self, packer: Packer, earlier: _PartPickler | None = None) -> None:
         self._packer, self._file = packer, Writer(packer.store)
-        if packer.is_stable:
-            self.persistent_id: _stable.StandIns = _stable.StandIns(earlier.persistent_id if earlier else None)
+        self._stand_ins: _stable.StandIns | None = _stable.StandIns(earlier._stand_ins if earlier else None) if packer.is_stable else None
+        if stand_in := _with_names(packer, self._stand_ins) if is_windows() else self._stand_ins:
+            self.persistent_id: Callable[[object], object] = stand_in
         super().__init__(self._file)
 
     @property
     def paths(self) -> set[str]:
-        return self.persistent_id.paths if self._packer.is_stable else set()
+        return self._stand_ins.paths if self._stand_ins else set()
 
     def part(self, value: object) -> Part:
         self.dump(value)
@@ -256,7 +287,7 @@ class _CallPickler(_PartPickler):
             return _arrays.reduce_protected(obj) if is_shared else _arrays.reduce_writable(obj)
         if self._packer.by_name:
             self._packer.references.note(obj)
-            return NotImplemented
+            return reduce_for_any_system(obj) or NotImplemented
         # A function of the script usually travels by name. Trying that first saves cloudpickle's work.
         is_main = type(obj) is FunctionType and obj.__module__ == "__main__"
         is_cached = type(obj) is CACHED and hasattr(obj, "__qualname__") and not is_importable(obj)

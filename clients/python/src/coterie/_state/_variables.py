@@ -2,26 +2,17 @@
 
 from __future__ import annotations
 
-import contextlib
 import locale
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from pathlib import Path
+
+from . import _start_environment
 
 #: These variables describe a machine or a process, so workers have their own.
-_LOCAL = re.compile(r"PATH|HOME|PWD|OLDPWD|TMPDIR|TEMP|TMP|LC_CTYPE|DISPLAY|VIRTUAL_ENV|(PYTHON|LD_|DYLD_|COTERIE_|XDG_).*")
+_LOCAL = re.compile(r"PATH|HOME|PWD|OLDPWD|TMPDIR|TEMP|TMP|LC_CTYPE|DISPLAY|VIRTUAL_ENV|(PYTHON|LD_|DYLD_|COTERIE_|XDG_|__CF_).*")
 #: Workers get these variables, and `TZ`, even if the client has inherited them.
 _LOCALE = re.compile(r"LANG|LC_(ALL|COLLATE|MESSAGES|MONETARY|NUMERIC|TIME)")
-_AT_IMPORT = dict(os.environ)
-
-
-def _inherited() -> Mapping[str, str]:
-    with contextlib.suppress(OSError):
-        entries = [os.fsdecode(entry).partition("=") for entry in Path("/proc/self/environ").read_bytes().split(b"\0")[:-1]]
-        if all(equals for _, equals, _ in entries):  # A new process title overwrites them.
-            return {name: value for name, _, value in reversed(entries)}
-    return _AT_IMPORT
 
 
 def _is_local(name: str, value: str) -> bool:
@@ -30,7 +21,7 @@ def _is_local(name: str, value: str) -> bool:
 
 
 def for_workers() -> dict[str, str]:
-    inherited = {name: value for name, value in _inherited().items() if name != "TZ" and not _LOCALE.fullmatch(name)}
+    inherited = {name: value for name, value in _start_environment.inherited().items() if name != "TZ" and not _LOCALE.fullmatch(name)}
     return {name: value for name, value in sorted(os.environ.items()) if inherited.get(name) != value and not _is_local(name, value)}
 
 
@@ -52,5 +43,5 @@ def adopt(variables: Mapping[str, str]) -> None:
 def withheld(read: Iterable[str], sent: Iterable[str]) -> Iterator[str]:
     """A warning for each variable that calls read and that would differ in a process pool."""
     for name in sorted(os.environ.keys() & set(read).difference(sent)):
-        if not _LOCAL.fullmatch(name) or _inherited().get(name) != os.environ[name]:
+        if not _LOCAL.fullmatch(name) or _start_environment.inherited().get(name) != os.environ[name]:
             yield f"calls may read the variable {name}, which workers do not get: pass env={{{name!r}: os.environ[{name!r}]}}"
