@@ -8,6 +8,7 @@ from clusters import TIMEOUT, LocalCluster
 
 import coterie
 from coterie._connection._discovery import find
+from coterie._connection._ssh_address import SSHAddress
 
 
 @pytest.fixture
@@ -15,6 +16,20 @@ def state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setattr(os, "environ", {"XDG_STATE_HOME": str(tmp_path)})
     (tmp_path / "coterie/logins").mkdir(parents=True)
     return tmp_path / "coterie"
+
+
+@pytest.mark.parametrize(
+    "rest", ["-oFoo", "-oProxyCommand=id@lab", "ada@-oFoo", "lab;id", "lab/$(id)", "lab/..", "lab:0", "lab\nx", "", "a/b/c"]
+)
+def test_no_part_of_an_ssh_address_is_an_option_or_a_command(state: Path, rest: str) -> None:
+    with pytest.raises(coterie.CoterieError) as caught:
+        find(f"ssh://{rest}", None, None)
+    assert caught.value.code == "badInput"
+
+
+def test_an_ssh_address_names_user_port_and_cluster() -> None:
+    assert SSHAddress.of("ssh://ada@lab-1.example:2222/study") == ("ada@lab-1.example", 2222, "study")
+    assert SSHAddress.of("ssh://[fd00::1]:22").words == ["-p", "22", "--", "fd00::1"]
 
 
 def test_a_login_is_found_and_has_its_role(local: LocalCluster) -> None:

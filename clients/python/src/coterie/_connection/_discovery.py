@@ -13,6 +13,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from .._errors import CoterieError
+from ._ssh_address import SSHAddress, is_ssh
 
 _DEFAULT_PORT = 7631
 
@@ -34,6 +35,7 @@ class Hosts:
 @dataclass(frozen=True)
 class Endpoint:
     urls: tuple[str, ...]
+    #: Empty for `ssh://` addresses, whose hosts have the owner's login.
     token: str = field(repr=False)
     #: Where the URLs and the token come from, for error messages.
     origin: str
@@ -57,13 +59,23 @@ def find(target: str | Sequence[str] | None, token: str | None, ca: str | os.Pat
         endpoint = _saved(target)
     else:
         urls = tuple(part.strip().rstrip("/") for part in (target.split(",") if isinstance(target, str) else target))
-        if not urls or not all(map(is_safe_url, urls)):
-            raise CoterieError("badInput", f"cannot send a token to {', '.join(urls)!r}", "use https://HOST:PORT, or http:// on loopback")
-        endpoint = Endpoint(urls, token or _token_from_environment(), "the given URL")
+        if urls and all(map(is_ssh, urls)):
+            hosts = [SSHAddress.of(url).destination for url in urls]
+            token = token or _token_from_environment()
+            endpoint = Endpoint(urls, "", f"the cluster on {', '.join(hosts)}", is_cluster_ca=True)
+        elif not urls or not all(map(is_safe_url, urls)):
+            remedy = "use https://HOST:PORT, or http:// on loopback; or only ssh:// addresses"
+            raise CoterieError("badInput", f"cannot send a token to {', '.join(urls)!r}", remedy)
+        elif given := token or _token_from_environment():
+            endpoint = Endpoint(urls, given, "the given URL")
+        else:
+            raise CoterieError("notAllowed", "a URL needs a token", "pass token=, or set COTERIE_TOKEN or COTERIE_KEY_FILE")
         ca = ca or os.environ.get("COTERIE_CA_FILE")
     if ca:
         endpoint = replace(endpoint, ca=Path(ca), is_cluster_ca=False)
     endpoint = replace(endpoint, is_token_given=bool(token))
+    if not token and is_ssh(endpoint.urls[0]):
+        return endpoint
     token = (token or endpoint.token).strip()
     if not token or not all("!" <= character <= "~" for character in token):
         raise CoterieError("badInput", f"the token for {endpoint.origin} is not valid", "it is the text of a credential file")
@@ -90,12 +102,12 @@ def host_of(address: str) -> str:
     return address if address.endswith("]") or ":" not in address else address.rpartition(":")[0]
 
 
-def _token_from_environment() -> str:
+def _token_from_environment() -> str | None:
     if token := os.environ.get("COTERIE_TOKEN"):
         return token
     if path := os.environ.get("COTERIE_KEY_FILE"):
-        return _read(Path(path))
-    raise CoterieError("notAllowed", "a URL needs a token", "pass token=, or set COTERIE_TOKEN or COTERIE_KEY_FILE")
+        return _read(Path(path)) or "\n"  # An empty file is an invalid token, and not a missing one.
+    return None
 
 
 def _read(path: Path) -> str:
@@ -134,11 +146,12 @@ def _saved(name: str | None) -> Endpoint:
         remedy = f"give such a name, or give none and {choice}" if name else choice
         raise CoterieError("noCluster", problem, f"your other clusters: {', '.join(others)}; {remedy}")
     if name:
-        raise CoterieError("noCluster", f"no cluster {name} runs here or has a login", "see: coterie clusters; or give an https:// URL")
+        remedy = "see: coterie clusters; or give an https:// URL, or ssh://HOST"
+        raise CoterieError("noCluster", f"no cluster {name} runs here or has a login", remedy)
     if not running and Path("/etc/coterie/agent.yaml").exists():
         raise CoterieError("noCluster", "this user has no login to this host's cluster", "run: sudo coterie token login | coterie login -")
     if not running:
-        raise CoterieError("noCluster", "no cluster runs here", "run coterie up or coterie login, or give a URL and a token")
+        raise CoterieError("noCluster", "no cluster runs here", "run coterie up or coterie login, or give a URL and a token, or ssh://HOST")
     return _local(*running.popitem())
 
 

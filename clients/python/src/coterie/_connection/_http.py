@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import functools
 import http.client
 import io
 import socket
@@ -16,7 +17,10 @@ from urllib.parse import quote, urlsplit
 
 from .._errors import CoterieError
 from ._dial import CONNECT_SECONDS, dial
+from ._discovery import is_safe_url
 from ._ssh import SSH
+from ._ssh_address import is_ssh
+from ._tunnel import tunnel
 from ._wait_limit import Unreached
 from ._watch import STEP_SECONDS, Traffic, Watch
 
@@ -55,7 +59,16 @@ def is_compressible(data: bytes) -> bool:
 
 def is_remote(url: str) -> bool:
     """Tokens leave a machine only over HTTPS, and HTTPS on loopback usually leads into a tunnel."""
-    return url.startswith("https:")
+    return url.startswith("https:") or is_ssh(url)
+
+
+@functools.lru_cache(maxsize=16)
+def _trusting(authority: str) -> ssl.SSLContext:
+    """Only a cluster's nodes can sign with its own authority, so their names need no check."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.load_verify_locations(cadata=authority)
+    return context
 
 
 class _Reader(io.RawIOBase):
@@ -106,8 +119,9 @@ def _is_usable(connection: socket.socket) -> bool:
 class Connections:
     """Safe across threads, but not across a fork. It ignores proxy variables, because a proxy would see the token of a plain request."""
 
-    def __init__(self, tls: ssl.SSLContext, ssh: SSH | None = None) -> None:
-        self._tls = tls
+    def __init__(self, tls: ssl.SSLContext, ssh: SSH | None = None, has_given_ca: bool = False) -> None:
+        """Unless it `has_given_ca`, `tls` is not for `ssh://` addresses, whose hosts tell the cluster's authority."""
+        self._tls, self._has_given_ca = tls, has_given_ca
         self._ssh = ssh
         self._traffic: dict[str, Traffic] = {}
         #: By URL, the idle connections and when they expire.
@@ -132,14 +146,21 @@ class Connections:
                 if time.monotonic() < expiry and _is_usable(connection):
                     return connection
                 connection.close()
-        parts = urlsplit(url)
+        parts, tls = urlsplit(url), self._tls
         with _network(url), contextlib.ExitStack() as cleanup:
-            connection = cleanup.enter_context(dial(self._ssh, parts, timeout, watch))
-            # A node that has answered before, or is behind the relay that other programs share, is more likely crowded than frozen.
-            if not watch.traffic.has_answered and connection.family in (socket.AF_INET, socket.AF_INET6):
-                timeout = min(timeout, CONNECT_SECONDS)
+            if is_ssh(url):
+                connection, console, login = tunnel(url).open(watch)
+                cleanup.enter_context(connection)
+                # A console on its host's loopback serves plain HTTP.
+                parts = urlsplit(f"{'http' if is_safe_url(f'http://{console}') else 'https'}://{console}")
+                tls = tls if self._has_given_ca or parts.scheme == "http" else _trusting(login.authority)
+            else:
+                connection = cleanup.enter_context(dial(self._ssh, parts, timeout, watch))
+                # A node that has answered before, or is behind the relay that other programs share, is more likely crowded than frozen.
+                if not watch.traffic.has_answered and connection.family in (socket.AF_INET, socket.AF_INET6):
+                    timeout = min(timeout, CONNECT_SECONDS)
             if parts.scheme == "https":
-                connection = secured = self._tls.wrap_socket(connection, server_hostname=parts.hostname, do_handshake_on_connect=False)
+                connection = secured = tls.wrap_socket(connection, server_hostname=parts.hostname, do_handshake_on_connect=False)
                 watch.call(cleanup.enter_context(secured), timeout, secured.do_handshake)
                 watch.received_at = time.monotonic()
             cleanup.pop_all()
@@ -188,7 +209,7 @@ def _message(url: str, method: str, target: str, headers: Mapping[str, str], bod
     for name, value in headers.items():
         if "\n" in value or "\r" in value:
             raise CoterieError("badInput", f"the value of the header {name} has a line break; check the token")
-    parts = urlsplit(url)
+    parts = urlsplit("//localhost" if is_ssh(url) else url)
     head = f"{method} {quote(parts.path, safe='/%')}{target} HTTP/1.1\r\nHost: {parts.netloc.rpartition('@')[2]}\r\n"
     head += "".join([f"{name}: {value}\r\n" for name, value in headers.items()])
     if isinstance(body, bytes):

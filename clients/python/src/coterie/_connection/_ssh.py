@@ -19,14 +19,14 @@ from ._watch import Watch, in_background
 #: Allows for ssh's prompts.
 _COMMAND_SECONDS = 600
 #: For this long, the outcome of a renewal also stands for further refusals.
-_RENEWED_SECONDS = 10.0
+RENEWED_SECONDS = 10.0
 
 
 class SSH:
     """Threads share each run of the program. A run continues if they give up, so that a later request finds it done."""
 
     def __init__(self, hosts: Hosts) -> None:
-        self.hosts = hosts
+        self.hosts, self.hint = hosts, hosts.hint
         self._lock = threading.Lock()
         #: By its options, the last run's error and when it ended.
         self._runs: dict[tuple[str, ...], Future[tuple[CoterieError | None, float]]] = {}
@@ -38,8 +38,8 @@ class SSH:
 
     def renew(self, refusal: CoterieError, watch: Watch) -> None:
         """Makes the login's key valid again."""
-        if error := self._outcome(("--renew",), _RENEWED_SECONDS, watch):
-            raise CoterieError("notAllowed", f"{refusal.message}; {error.message}", error.hint or self.hosts.hint) from None
+        if error := self._outcome(("--renew",), RENEWED_SECONDS, watch):
+            raise CoterieError("notAllowed", f"{refusal.message}; {error.message}", error.hint or self.hint) from None
 
     def _outcome(self, options: tuple[str, ...], valid_seconds: float, watch: Watch) -> CoterieError | None:
         def is_outdated(error: CoterieError | None, ended_at: float) -> bool:

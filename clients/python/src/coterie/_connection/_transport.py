@@ -23,6 +23,8 @@ from .._errors import CoterieError, log
 from ._discovery import Endpoint, host_of, is_safe_url
 from ._http import Connections, Response, is_compressible, is_remote
 from ._ssh import SSH
+from ._ssh_address import is_ssh
+from ._tunnel import tunnel
 from ._upload import Body
 from ._wait_limit import GRACE_SECONDS, Failures, GaveUp, Unreached, WaitLimit
 from ._watch import Watch
@@ -77,7 +79,7 @@ class _Session:
     def __init__(self, tls: ssl.SSLContext, endpoint: Endpoint) -> None:
         self.process = os.getpid()
         self.ssh = SSH(endpoint.hosts) if endpoint.hosts else None
-        self.connections = Connections(tls, self.ssh)
+        self.connections = Connections(tls, self.ssh, has_given_ca=endpoint.ca is not None)
         self.lock = threading.Lock()
         self._idle_keys: list[tuple[str, int]] = []
 
@@ -94,7 +96,7 @@ class _Session:
 
 
 def _tls(endpoint: Endpoint) -> ssl.SSLContext:
-    if not any(url.startswith("https:") for url in endpoint.urls):
+    if not any(url.startswith("https:") or is_ssh(url) and endpoint.ca for url in endpoint.urls):
         # Trusts nobody, and saves loading the system's certificates.
         return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     try:
@@ -113,6 +115,8 @@ class _Shared:
     urls: list[str]
     session: _Session
     takes_gzip: dict[str, bool] = field(default_factory=dict)
+    #: Known only behind `ssh://` addresses.
+    cluster_id: str | None = None
     members_due: float = 0.0
     reminder_due: float = 0.0
     answered_at: float = -math.inf
@@ -173,6 +177,9 @@ class Transport:
         """Adds the cluster's live members to the nodes to fail over to. It asks each known node at most once."""
         self._shared.members_due = time.monotonic() + _MEMBERS_SECONDS
         members = self.call("GET", "/v1/members", timeout=0)["members"]
+        if is_ssh(self.url):
+            self._shared.members_due = math.inf  # Only the user knows the names of other hosts for ssh.
+            return
         scheme = self.url.partition(":")[0]
         found = [
             f"{scheme}://{host_of(member['address'])}:{member['httpPort']}"
@@ -278,7 +285,7 @@ class Transport:
                         else:
                             return
                 except _TokenRefused as refused:
-                    renewed_at = self._renew(refused.args[0], renewed_at, watch)
+                    renewed_at = self._renew(url, refused.args[0], renewed_at, watch)
                 continue
             except GaveUp:
                 if time.monotonic() - max(began, shared.answered_at) > GRACE_SECONDS / 2 and watch.received_at < began:
@@ -316,7 +323,7 @@ class Transport:
         watch: Watch,
     ) -> Iterator[Response]:
         """Sends the request to one node, and raises unless that accepts it."""
-        shared, headers = self._shared, headers | {"Authorization": f"Bearer {self._endpoint.token}"}
+        shared, headers = self._shared, headers | {"Authorization": f"Bearer {self._token(url, watch)}"}
         size, headers = (len(content), headers) if isinstance(content, bytes) else (content.size, headers | content.headers)
         silence += size / _STORED_BYTES_PER_SECOND
         # By default a space would become a plus sign, which nodes take literally.
@@ -340,15 +347,26 @@ class Transport:
                         raise _TokenRefused(error) from None
                     raise
 
-    def _renew(self, refusal: CoterieError, renewed_at: float, watch: Watch) -> float:
+    def _token(self, url: str, watch: Watch) -> str:
+        if not is_ssh(url):
+            return self._endpoint.token
+        login = tunnel(url).login(watch)
+        self._shared.cluster_id = self._shared.cluster_id or login.cluster_id
+        if login.cluster_id != self._shared.cluster_id:
+            remedy = "name hosts of one cluster, and connect again if it was replaced"
+            raise CoterieError("noCluster", f"{url} leads to another cluster than this connection has used", remedy)
+        return self._endpoint.token or login.token
+
+    def _renew(self, url: str, refusal: CoterieError, renewed_at: float, watch: Watch) -> float:
         """Returns when the login was renewed for this request, which is to be repeated. `renewed_at` is infinite at its first refusal."""
-        if not (ssh := self._session.ssh) or self._endpoint.is_token_given:
+        ssh = tunnel(url) if is_ssh(url) else self._session.ssh
+        if not ssh or self._endpoint.is_token_given:
             raise refusal from None
         if renewed_at == math.inf:
             ssh.renew(refusal, watch)
             return time.monotonic()
         if time.monotonic() - renewed_at > _RENEWAL_LAG_SECONDS:
-            raise CoterieError("notAllowed", refusal.message, ssh.hosts.hint) from None
+            raise CoterieError("notAllowed", refusal.message, ssh.hint) from None
         self.wait_limit.sleep(0.2, renewed_at)
         return renewed_at
 

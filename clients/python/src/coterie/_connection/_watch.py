@@ -100,7 +100,10 @@ class Watch:
             if now - max(moved_at, min(self.traffic.transferred_at, moved_at + _CROWDED_SECONDS)) >= silence:
                 raise TimeoutError("timed out")
 
-    def result(self, future: Future[T]) -> T:
+    def result(self, future: Future[T], seconds: float = math.inf) -> T:
+        deadline = time.monotonic() + seconds
         while not concurrent.futures.wait([future], STEP_SECONDS).done:
             self.check()
+            if time.monotonic() > deadline:
+                raise TimeoutError("timed out")
         return future.result()
