@@ -53,6 +53,7 @@ COMMANDS = {
         "standing": ("checks.standing", "a standing service keeps answering during faults"),
         "problems": ("checks.problems", "twelve planted problems are listed with their causes, and a healthy application is not"),
         "ssh-hosts": ("checks.ssh_hosts", "the wheel and `up --hosts` on Debian 11, 12 and 13, and a worker under Slurm"),
+        "windows": ("checks.windows", "everyday programs in a Python for Windows under wine, through ssh://"),
         "vm": ("vm.main", "the package on virtual machines"),
         "kubernetes": ("kubernetes", "Coterie and the patterns on a three-node Kubernetes"),
         "guestbook": ("checks.guestbook", "no request fails while an application and its hosts are updated"),

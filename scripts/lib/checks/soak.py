@@ -63,6 +63,7 @@ AREAS = {
     },
     "systems": {
         "vm": Step("scripts/check vm --package .build/package/*.deb", 180, needs=("package",)),
+        "windows": Step("scripts/check windows", 45),
         "kubernetes": Step("scripts/check kubernetes --image .build/package/coterie-image_*.tar", 90, needs=("package",)),
     },
     "tests": {
