@@ -11,6 +11,7 @@ import multiprocessing
 import sys
 import traceback
 import warnings
+import zipfile
 from pathlib import Path
 
 import coterie
@@ -92,12 +93,16 @@ def own_and_pure_packages():
 
 
 @program
-def native_packages_are_refused_with_a_remedy_that_works():
+def native_packages():
     import numpy
 
     text = error_of(lambda: call(numpy.prod, numpy.arange(1, 5)))
     remedy = ast.literal_eval(text.partition("pass requirements=")[2].rstrip(")"))
     expect(call(numpy.prod, numpy.arange(1, 5), requirements=["--no-index", f"--find-links {sys.argv[1]}", *remedy]), 24)
+    # Now the host has it.
+    with zipfile.ZipFile(next(Path(sys.argv[1]).glob("numpy-*.whl"))) as wheel:
+        wheel.extractall("/home/ada/.local/lib/python3.11/site-packages")
+    expect(call(numpy.prod, numpy.arange(1, 5)), 24)
 
 
 @program

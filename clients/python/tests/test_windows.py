@@ -11,6 +11,7 @@ from test_job_files import archive
 import coterie
 from coterie._files import _here
 from coterie._files._archive import project_tree
+from coterie._files._distributions import Distribution
 from coterie._files._output import OutputFolder
 from coterie._files._written import Output
 from coterie._protocol import File
@@ -113,3 +114,12 @@ def test_an_absolute_here_is_not_looked_up_on_a_mac(tmp_path: Path) -> None:
         patch.setattr(sys, "platform", "darwin")
         fields = _here.fields(tmp_path / "link")
     assert fields == {"here": f"{tmp_path}/link"}
+
+
+def test_nodes_need_no_dependency_that_is_only_for_the_clients_system(tmp_path: Path) -> None:
+    lines = ["six", "pywin32; sys_platform == 'win32'", 'appnope; platform_system=="Darwin"', "both; os_name == 'nt' or os_name == 'posix'"]
+    write(tmp_path, {"METADATA": "".join(f"Requires-Dist: {line}\n" for line in lines)})
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(sys, "platform", "darwin")
+        names = {name for name, _ in Distribution(tmp_path, "tool", "1", ()).requirements("")}
+    assert names == {"six", "both"}

@@ -23,6 +23,7 @@ ALWAYS_SHIPPED = {"coterie", "cloudpickle"}
 _COMPILED = re.compile(r"\.(so(\.\d+)*|pyd|dylib|dll)$")
 _REQUIREMENT = re.compile(r"\s*(?P<name>[\w.-]+)\s*(\[(?P<extras>[^\]]*)\])?")
 _EXTRA = re.compile(r"""\bextra\s*==\s*["']([^"']+)""")
+_OTHER_SYSTEM = re.compile(r"""(sys_platform|platform_system|os_name)\s*==\s*["'](win32|Windows|nt|darwin|Darwin)["']""")
 _OLD_TAGS = {"manylinux1": (2, 5), "manylinux2010": (2, 12), "manylinux2014": (2, 17)}
 
 
@@ -113,10 +114,15 @@ class Distribution:
         return None
 
     def requirements(self, extra: str) -> Iterator[tuple[str, str]]:
-        """Yields the name and extra of each dependency. Other markers are ignored: what does not apply is rarely installed."""
+        """Yields the name and extra of each dependency, except those for Windows or macOS, which a node could not install.
+
+        Other markers are ignored: what does not apply is rarely installed.
+        """
         from importlib import metadata
 
         for line in metadata.PathDistribution(self.info).requires or []:
+            if sys.platform != "linux" and all(map(_OTHER_SYSTEM.search, re.split(r"\sor\s", line))):
+                continue
             match = _REQUIREMENT.match(line)
             if match and extra in (list(map(normalized, _EXTRA.findall(line))) or [""]):
                 yield from ((normalized(match["name"]), normalized(name)) for name in ["", *(match["extras"] or "").split(",")])
