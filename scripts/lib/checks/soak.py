@@ -44,6 +44,7 @@ AREAS = {
         "long-chains": Step(f"{DIFFERENTIAL} --seed {{seed}} --chains 30", 60, needs=("programs", "swift-driver")),
         "standing": Step("scripts/check standing", 20),
         "python": Step("scripts/check python", 30),
+        "windows": Step("scripts/check windows", 45),
         "engine": Step("scripts/bench engine", 30),
         "chains": Step("scripts/bench chains", 60),
         "growth": Step("scripts/bench growth", 60),
@@ -63,7 +64,6 @@ AREAS = {
     },
     "systems": {
         "vm": Step("scripts/check vm --package .build/package/*.deb", 180, needs=("package",)),
-        "windows": Step("scripts/check windows", 45),
         "kubernetes": Step("scripts/check kubernetes --image .build/package/coterie-image_*.tar", 90, needs=("package",)),
     },
     "tests": {
