@@ -65,7 +65,8 @@ def test_150_calls_with_one_value_of_10_mb(local: LocalCluster, tmp_path: Path) 
         print(sum(sent) / len(data), int(re.search(r"VmHWM:\\s*(\\d+)", open("/proc/self/status").read())[1]) >> 10)
     """
     copies, mebibytes = map(float, local.script(tmp_path, script).split())
-    assert copies <= 1.2 and mebibytes <= 150
+    # Each of up to two jobs also gets the client's own code, of about 1 MB.
+    assert copies <= 1.3 and mebibytes <= 150
 
 
 def test_later_values_keep_the_workers(cluster: coterie.Cluster) -> None:
