@@ -36,6 +36,7 @@ extension JobHandle {
     {
         let reader = ResultReader(self, follows: false)
         var saved: [(shard: Int, folder: String)] = []
+        var clash: CoterieError?
         for number in job.failedShards where shard ?? number == number {
             guard let attempt = try await reader.result(of: number)?.failedAttempt, attempt.size(of: .files) > 0
             else { continue }
@@ -44,7 +45,9 @@ extension JobHandle {
             try await attempt.installFiles(in: folder, isMerge: false, on: loop)
             await loop.blocking { folder.otherFilesWarning() }.map(onWarning)
             saved.append((number, path))
+            clash = clash ?? folder.clashes.error
         }
+        if let clash { throw clash }
         return saved
     }
 }

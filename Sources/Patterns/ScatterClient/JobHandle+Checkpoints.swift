@@ -106,11 +106,15 @@ extension JobHandle {
         -> [(shard: Int, folder: String)]
     {
         var saved: [(shard: Int, folder: String)] = []
+        var clash: CoterieError?
         for entry in try await settledCheckpoints(of: shard).shards
         where entry.stored != nil && shard ?? entry.shard == entry.shard {
             let path: String = directory + (directory.hasSuffix("/") ? "" : "/") + "checkpoint-\(entry.shard)"
-            if try await saveCheckpoint(of: entry.shard, in: path) { saved.append((entry.shard, path)) }
+            guard let folder = try await saveCheckpoint(of: entry.shard, in: path) else { continue }
+            saved.append((entry.shard, path))
+            clash = clash ?? folder.clashes.error
         }
+        if let clash { throw clash }
         return saved
     }
 
@@ -129,11 +133,12 @@ extension JobHandle {
         }
     }
 
-    /// Returns false if the shard has succeeded meanwhile.
-    private func saveCheckpoint(of shard: Int, in path: String) async throws(CoterieError) -> Bool {
+    /// Returns nil if the shard has succeeded meanwhile.
+    private func saveCheckpoint(of shard: Int, in path: String) async throws(CoterieError) -> OutputFolder? {
         var rereads: Int = 0
         while try await checkpoint(of: shard).shards.first?.stored != nil {
-            let installation: OutputFolder.Installation = try OutputFolder(path: path).begin(shard: shard)
+            let folder: OutputFolder = try OutputFolder(path: path)
+            let installation: OutputFolder.Installation = try folder.begin(shard: shard)
             do throws(CoterieError) {
                 try await readCheckpointArchive(of: shard) { piece throws(CoterieError) in
                     try await loop.blocking {
@@ -142,12 +147,12 @@ extension JobHandle {
                     .get()
                 }
                 try await loop.blocking { Result { () throws(CoterieError) in try installation.finish() } }.get()
-                return true
+                return folder
             } catch {
                 rereads += 1
                 guard error.code == .conflict, rereads <= JobHandle.rereadLimit else { throw error }
             }
         }
-        return false
+        return nil
     }
 }
