@@ -225,15 +225,16 @@ let programs = inFolder(
             name: "ContainerCommands",
             dependencies: [
                 "Model", "Wire", "EventLoop", "Queues", "Client", "Manifests", "PatternKit", "Sidecar", "Ambassador",
-                "Adapter", "LeaderElection", "WorkQueue", "Protocol", "API", "CommandKit", "QueueCommands",
+                "Adapter", "LeaderElection", "WorkQueue", "Protocol", "API", "CommandKit", "QueueCommands", "Transport",
                 .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]),
+        .systemLibrary(name: "CExtendedAttributes"),
         .target(
             name: "SSHHosts",
             dependencies: [
                 "Model", "Wire", "Security", "EventLoop", "Transport", "Credentials", "Client", "Images",
                 "Pods", "NodeFiles", "CommandKit", "ClusterCommands", "NodeCommands", "NodeCore",
-                "CCompression",
+                "CCompression", "CExtendedAttributes",
                 .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]),
         .target(

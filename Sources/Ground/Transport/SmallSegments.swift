@@ -18,13 +18,14 @@ package enum SmallSegments {
 }
 
 extension ByteStream {
-    /// Like `connect(loop:to:from:timeout:then:)`, for the stream port of a node.
+    /// Like `connect(loop:to:from:timeout:then:)`, for the stream port of a node. Uses ``NodeTunnels`` where needed.
     package static func connect(
         loop: EventLoop, toNode address: SocketAddress, inSmallSegments: Bool = SmallSegments.areUsed,
         timeout: TimeSpan,
         then: @escaping (Result<ByteStream, UVError>) -> Void
     ) {
         let isLocal: Bool = if case .unix = address.host { true } else { address.isLoopback }
+        if !isLocal, NodeTunnels.connect(to: address, loop: loop, timeout: timeout, then: then) { return }
         // Without a socket of its own, the ordinary connection reports why none can be made.
         let socket: TCPSocket? = inSmallSegments && !isLocal ? try? TCPSocket(for: address.host) : nil
         try? socket?.setOption(IPPROTO_TCP, TCP_MAXSEG, to: SmallSegments.bytes)

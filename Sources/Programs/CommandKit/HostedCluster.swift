@@ -52,7 +52,10 @@ package struct HostedCluster: Sendable {
 
     var keyFile: String { data + "/login.key" }
 
+    func useTunnels() { NodeTunnels.use(of: data) }
+
     func place() throws(CoterieError) -> ClusterPlace {
+        useTunnels()
         let path: String = data + "/login.json"
         let login: JSONValue? = try? JSONValue(parsing: try readFile(path, limit: 1 << 16))
         guard let addresses = login?.texts("addresses"), !addresses.isEmpty else {

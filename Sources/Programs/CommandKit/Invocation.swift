@@ -84,6 +84,7 @@ package enum Invocation {
     package static func endpoints(mayBeUnknown: Bool = false) throws(CoterieError) -> ClusterPlace {
         let place: ClusterPlace = try findPlace(mayBeUnknown: mayBeUnknown)
         if NodeDialer.route == nil, let route = RelayRoute(place.login) { NodeDialer.route = route }
+        if let own = place.login.flatMap({ HostedCluster.named($0.cluster) }) { own.useTunnels() }
         return place
     }
 

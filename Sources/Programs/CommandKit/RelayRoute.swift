@@ -7,6 +7,7 @@ import EventLoop
 import Glibc
 import Model
 import NodeFiles
+import Transport
 import Wire
 
 package struct RelayRoute: NodeRoute, Sendable {
@@ -38,13 +39,15 @@ package struct RelayRoute: NodeRoute, Sendable {
     package var isRelayRunning: Bool { (try? UnixSocket.connect(to: socket)).map { close($0) } != nil }
 
     /// Whether one of these addresses, or at least `needed` of them, accept a connection from this machine.
-    package static func anyAnswers(_ addresses: [String], atLeast needed: Int = 1, loop: EventLoop) async -> Bool {
+    package static func anyAnswers(
+        _ addresses: [String], atLeast needed: Int = 1, usesTunnels: Bool = true, loop: EventLoop
+    ) async -> Bool {
         let targets: [SocketAddress] = addresses.compactMap { SocketAddress(text: $0) }
         let changed = LoopCondition()
         var failed: Int = 0
         var answered: Int = 0
         for target in targets {
-            ByteStream.connect(loop: loop, to: target, timeout: probeTimeout) { result in
+            let count: (Result<ByteStream, UVError>) -> Void = { result in
                 if case .success(let stream) = result {
                     stream.close()
                     answered += 1
@@ -52,6 +55,11 @@ package struct RelayRoute: NodeRoute, Sendable {
                     failed += 1
                 }
                 changed.signal()
+            }
+            if usesTunnels {
+                ByteStream.connect(loop: loop, toNode: target, timeout: probeTimeout, then: count)
+            } else {
+                ByteStream.connect(loop: loop, to: target, timeout: probeTimeout, then: count)
             }
         }
         while answered < needed, answered + failed < targets.count { await changed.wait() }
@@ -128,31 +136,16 @@ package struct RelayRoute: NodeRoute, Sendable {
     private func askRelay(
         for address: SocketAddress, loop: EventLoop, then: @escaping (Result<ByteStream, UVError>) -> Void
     ) -> Bool {
-        guard let descriptor = try? UnixSocket.connect(to: socket),
-            let stream = try? ByteStream.adopt(loop: loop, descriptor: descriptor)
-        else { return false }
-        let timer = LoopTimer(loop: loop)
-        func finish(_ code: Int32) {
-            timer.close()
-            stream.pauseReading()
-            stream.onBytes = nil
-            stream.onEnd = nil
-            stream.onClose = nil
-            if code == 0 {
-                RelayRoute.lastFailure = nil
-                return then(.success(stream))
+        ByteStream.connect(
+            loop: loop, throughRelayAt: socket, request: Array("\(address)\n".utf8), timeout: RelayRoute.answerTimeout
+        ) { result in
+            switch result {
+            case .success: RelayRoute.lastFailure = nil
+            case .failure(UVError(errno: RelayRoute.foreignPort)):
+                return NodeDialer.connectDirectly(to: address, loop: loop, then: then)
+            case .failure: break
             }
-            stream.close()
-            guard code == RelayRoute.foreignPort else { return then(.failure(UVError(errno: code))) }
-            NodeDialer.connectDirectly(to: address, loop: loop, then: then)
+            then(result)
         }
-        timer.start(after: RelayRoute.answerTimeout) { finish(ETIMEDOUT) }
-        // Nothing follows the answer, because nodes and consoles never speak first.
-        stream.onBytes = { finish(Int32($0[0])) }
-        stream.onEnd = { finish(ECONNRESET) }
-        stream.onClose = { _ in finish(ECONNRESET) }
-        stream.write("\(address)\n".utf8)
-        stream.resumeReading()
-        return true
     }
 }

@@ -6,6 +6,7 @@ import PatternKit
 import Ambassador
 import Manifests
 import Model
+import Transport
 
 package struct AmbassadorGroup: ParsableCommand {
     package static let configuration = CommandConfiguration(
@@ -231,12 +232,14 @@ package struct AmbassadorServices: ParsableCommand {
     @Option(help: "The identity with which to greet agents.") var identity = programVersion
     @Option(help: "The address that the node advertises.") var nodeAddress = "127.0.0.1:7630"
     @Option(help: "The path of coterie-init.") var initPath = "coterie-init"
+    @Option(help: "The node's data directory, for its ssh tunnels.") var tunnels: String?
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     package init() {}
 
     package func run() throws {
         let node = try resolveAddress(nodeAddress, for: "--node-address").host
+        if let tunnels { NodeTunnels.use(of: tunnels) }
         try SuppliedRun.run { client, loop in
             SuppliedRun(
                 try ServiceAmbassador(

@@ -57,6 +57,7 @@ package final class ServiceProxy {
         arguments = [
             "ambassador", "services", "--address", "unix:\(directory.socketPath)", "--identity", identity,
             "--node-address", address.description, "--init-path", options.programs.initProcess,
+            "--tunnels", directory.path,
         ]
         self.directory = directory
         self.keys = keys

@@ -267,6 +267,7 @@ struct ImageFetch: ParsableCommand {
         guard let digest = ContentDigest(digest) else { throw CoterieError(.badInput, "\(digest) is no digest") }
         let store = ImageStore(directory: data + "/images")
         let key = try KeyFile.read(data + "/keys/cluster.key")
+        NodeTunnels.use(of: data)
         let nodes = try nodes.map { text throws(CoterieError) in
             guard let address = SocketAddress(text: text) else {
                 throw CoterieError(.badInput, "\(text) is no address")

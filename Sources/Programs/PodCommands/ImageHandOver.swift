@@ -25,6 +25,7 @@ struct ImageHandOver: ParsableCommand {
         guard digests.count == self.digests.count, nodes.count == self.nodes.count else {
             throw CoterieError(.badInput, "hand-over needs digests, and addresses with --to")
         }
+        NodeTunnels.use(of: data)
         let store = ImageStore(directory: data + "/images")
         let key: ClusterKey = try KeyFile.read(data + "/keys/cluster.key")
         try Invocation.runLoop { loop in
