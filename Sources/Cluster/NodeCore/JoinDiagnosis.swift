@@ -35,6 +35,8 @@ struct JoinDiagnosis: Sendable {
     /// Whether the node has a log, so that it only needs to find its peers again.
     var isMember: Bool
     var hasLeader = false
+    /// Whether `up --hosts` has started the node.
+    var isHosted: Bool = false
     /// The other nodes that gossip sees.
     var peers: [Peer] = []
     var answers: [SeedAnswer] = []
@@ -52,6 +54,8 @@ struct JoinDiagnosis: Sendable {
     private var statuses: [(answer: SeedAnswer, status: JSONValue)] {
         answers.compactMap { answer in (try? answer.status.get()).map { (answer, $0) } }
     }
+
+    private var orThroughSSH: String { isHosted ? ", or use up --through-ssh" : "" }
 
     private var lacksFounders: Bool { !peers.contains(where: \.isMember) && peers.count + 1 < expect }
 
@@ -95,12 +99,12 @@ struct JoinDiagnosis: Sendable {
         if let reached = statuses.first(where: { $0.answer.successes > 1 }) {
             return CoterieError(
                 .unavailable, "\(reached.answer.seed) answers over TCP, but not over UDP",
-                hint: "open the cluster port for UDP in both directions")
+                hint: "open the cluster port for UDP in both directions" + orThroughSSH)
         }
         guard statuses.isEmpty, let first = answers.first, case .failure(let error) = first.status else { return nil }
         return CoterieError(
             .unavailable, error.code == .noCluster ? error.message : "\(first.seed): \(error.message)",
-            hint: "check that a node runs there, and that its port is open for TCP and UDP")
+            hint: "check that a node runs there, and that its port is open for TCP and UDP" + orThroughSSH)
     }
 
     /// The error if gossip works, but this node has not received the log yet.
@@ -110,7 +114,8 @@ struct JoinDiagnosis: Sendable {
         if let leader = members.lazy.compactMap({ $0.status["leader"]?["name"]?.stringValue }).first {
             return CoterieError(
                 .unavailable, "the leader \(leader) has not reached this node at \(address) yet",
-                hint: "check --advertise, and that this port is open for TCP")
+                hint: (isHosted ? "check" : "check --advertise, and") + " that this port is open for TCP" + orThroughSSH
+            )
         }
         guard !members.isEmpty else { return silence }
         return CoterieError(
@@ -159,7 +164,8 @@ extension NodeCore {
         }
         return JoinDiagnosis(
             cluster: options.cluster, address: options.address, expect: options.expect,
-            isMember: gossipMeta.state == .member, hasLeader: raft?.leader != nil, peers: peers, answers: seedAnswers
+            isMember: gossipMeta.state == .member, hasLeader: raft?.leader != nil,
+            isHosted: isolation.contains(.hosted), peers: peers, answers: seedAnswers
         ).blocker
     }
 

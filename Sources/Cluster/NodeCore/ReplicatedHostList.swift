@@ -1,5 +1,6 @@
 // The replicated copy of the list of hosts that a cluster of `coterie up --hosts` keeps. It is a ConfigMap with a name
 // that no manifest can have. Only a client with the cluster's key or a node's socket may change it (``AccessTable``).
+// Queries of ConfigMaps do not show it, because it has the keys of `up --through-ssh`.
 import Model
 import Scheduling
 import Wire

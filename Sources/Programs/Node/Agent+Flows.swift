@@ -12,8 +12,8 @@ final class FlowController {
     fileprivate var book: FlowBook
     var shippers: LogShippers = LogShippers()
     fileprivate var nextTurn: MonotonicTime = .zero
-    /// The last answer of each node that has flows in trouble. It stays in use if the node is too slow for once.
-    fileprivate var troubled: [SocketAddress: [FlowReport]] = [:]
+    /// The last answer of each node that has flows or tunnels in trouble. It stays in use if the node is too slow for once.
+    fileprivate var troubled: [SocketAddress: JSONValue] = [:]
     fileprivate let peers: PeerClients
 
     init(loop: EventLoop, node: String) {
@@ -55,7 +55,8 @@ extension Agent {
         }
         flows.book.forgetOld(now: loop.now)
         flows.shippers.follow(core)
-        if flows.book.hasTrouble != core.hasTroubledFlows { input(.hasTroubledFlows(flows.book.hasTrouble)) }
+        let hasTrouble: Bool = flows.book.hasTrouble || hasTunnelTrouble
+        if hasTrouble != core.hasTroubledFlows { input(.hasTroubledFlows(hasTrouble)) }
     }
 
     func ownFlows(onlyTroubled: Bool = false) -> [JSONValue] {
@@ -64,43 +65,52 @@ extension Agent {
     }
 
     /// Answers with `{"items":[…],"unknown":[…]}`. `unknown` names the nodes that did not answer, or run a release
-    /// without flows.
+    /// without flows. The scope `troubled`, which only nodes ask for, adds the report on ssh tunnels.
     func findFlows(_ scope: FlowScope, for id: RequestID) {
         var items: [JSONValue] = ownFlows(onlyTroubled: scope == .troubled)
         var unknown: [String] = []
         let others = scope == .cluster ? core.flowPeers : []
         ask(.here, at: others.map(\.address), deadline: .seconds(2)) { [self] answers in
             for node in others {
-                if let answer = answers[node.address] { items += answer } else { unknown.append(node.name) }
+                if let answer = answers[node.address] {
+                    items += answer["items"]?.arrayValue ?? []
+                } else {
+                    unknown.append(node.name)
+                }
             }
-            let document: JSONValue = ["items": .array(items), "unknown": .array(unknown.map { .string($0) })]
+            var document: JSONValue = ["items": .array(items), "unknown": .array(unknown.map { .string($0) })]
+            if scope == .troubled, let tunnels { document = document.adding("tunnels", tunnels.document) }
             clients.respond(id, .success(document.utf8))
         }
     }
 
-    /// Finds the flows of the whole cluster that are in trouble. If no other node has any, `then` is called at once.
-    func findTroubledFlows(then: @escaping ([FlowReport]) -> Void) {
+    /// Finds the flows and tunnels of the whole cluster that are in trouble. If no other node has any, `then` is called
+    /// at once.
+    func findTrouble(then: @escaping ([FlowReport], [TunnelFault]) -> Void) {
         let addresses: [SocketAddress] = core.flowPeers.filter(\.hasTrouble).map(\.address)
         ask(.troubled, at: addresses, deadline: Agent.troubleTimeout) { [self] answers in
             flows.troubled = flows.troubled.filter { addresses.contains($0.key) }
-            for (address, items) in answers { flows.troubled[address] = items.compactMap(FlowReport.init(document:)) }
+            flows.troubled.merge(answers) { $1 }
             let own: [FlowReport] = flows.book.reports(
                 now: loop.now, wallClock: wallClockMilliseconds(), onlyTroubled: true, withQueues: true)
-            then(own + flows.troubled.values.joined())
+            let others: [JSONValue] = Array(flows.troubled.values)
+            then(
+                own + others.flatMap { ($0["items"]?.arrayValue ?? []).compactMap(FlowReport.init(document:)) },
+                (tunnels?.faults ?? []) + others.flatMap { TunnelReport($0["tunnels"] ?? .null).faults })
         }
     }
 
     private func ask(
         _ scope: FlowScope, at addresses: [SocketAddress], deadline: TimeSpan,
-        then: @escaping ([SocketAddress: [JSONValue]]) -> Void
+        then: @escaping ([SocketAddress: JSONValue]) -> Void
     ) {
         guard !addresses.isEmpty else { return then([:]) }
         flows.peers.close(except: core.flowPeers.map(\.address))
-        var answers: [SocketAddress: [JSONValue]] = [:]
+        var answers: [SocketAddress: JSONValue] = [:]
         var open: Int = addresses.count
         for address in addresses {
             flows.peers.client(at: address, key: watches.key).query(.flows(scope), deadline: deadline) { answer in
-                answers[address] = (try? answer.get())?["items"]?.arrayValue
+                answers[address] = try? answer.get()
                 open -= 1
                 if open == 0 { then(answers) }
             }

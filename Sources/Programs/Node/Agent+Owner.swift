@@ -11,7 +11,7 @@ import Transport
 
 extension Agent {
     /// The directory that `up --hosts` has made for this node; nil for other nodes.
-    private var hostedDirectory: String? {
+    var hostedDirectory: String? {
         let parent: String = directory.path + "/.."
         return access(parent + "/made-by-up", F_OK) == 0 ? parent : nil
     }

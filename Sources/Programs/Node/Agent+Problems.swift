@@ -8,10 +8,12 @@ import Protocol
 
 extension Agent {
     func answerProblems(for id: RequestID, _ authority: Authority) {
-        findTroubledFlows { [self] troubled in
+        findTrouble { [self] troubled, tunnels in
             let now: UInt64 = wallClockMilliseconds()
             let make: ListMaker.Making = { [shippers = flows.shippers] core in
-                switch core.problems(for: authority, wallClock: now, flows: troubled, shippers: shippers) {
+                switch core.problems(
+                    for: authority, wallClock: now, flows: troubled, shippers: shippers, tunnels: tunnels)
+                {
                 case .success(let document): .success(document.utf8)
                 case .failure(let error): .failure(error)
                 }

@@ -27,6 +27,9 @@ public final class Agent {
     var core: NodeCore
     let datagrams: DatagramLanes
     let socket: UDPSocket
+    lazy var datagramStreams: DatagramStreams = DatagramStreams(loop: loop, own: ready.address)
+    /// Nil unless the node has `up --through-ssh`.
+    var tunnels: TunnelReport?
     let peers: PeerNetwork
     let clients: ClientServer
     let broker: StreamBroker
@@ -187,8 +190,7 @@ public final class Agent {
     // MARK: - Wiring
 
     private func wire(_ bound: BoundListeners) {
-        socket.onDatagram = { [weak self] bytes, from in self?.received(bytes, from: from) }
-        socket.onRefused = { [weak self] address in self?.input(.refusedDatagram(address)) }
+        wireDatagrams()
         storage.onInput = { [weak self] input in
             self?.input(input)
             if case .storageFailed = input { self?.stopJobPods() }
@@ -198,7 +200,8 @@ public final class Agent {
             guard let kind = FrameKind(rawValue: frame.kind) else { return }
             self?.input(.peerFrame(kind, frame.payload, from: id))
         }
-        peers.onPeerLost = { [weak self] id, crashed in
+        peers.onPeerLost = { [weak self] id, isRefused in
+            let crashed: Bool = isRefused && self?.trustsRefusals == true
             self?.log(.debug, "lost the stream to \(id)\(crashed ? ": its process is gone" : "")")
             self?.input(.peerLost(id, crashed: crashed))
         }
@@ -347,6 +350,7 @@ public final class Agent {
         SmallSegments.areUsed = false
         tellTime()
         input(.isolation(isolation))
+        followTunnels()
         socket.start()
         beginJoining()
         disk.measure()
@@ -359,6 +363,7 @@ public final class Agent {
         }
         // Check the streams to the voters regularly, because streams break and voters return.
         streamTimer.start(every: .milliseconds(500)) { [weak self] in
+            self?.followTunnels()
             self?.keepStreams()
             self?.followAccess()
             self?.followScatterJobs()
@@ -402,20 +407,8 @@ public final class Agent {
 
     // MARK: - Inputs
 
-    private func received(_ bytes: UnsafeRawBufferPointer, from: SocketAddress) {
-        guard bytes.count <= Limits.datagramBytes else { return }
-        gossipTraffic.received += UInt64(bytes.count)
-        do {
-            let arrival = try datagrams.open(Array(bytes)[...], from: from)
-            for answer in arrival.answers { socket.send(answer, to: from) }
-            if let gossip = arrival.gossip { input(.datagram(gossip[...], from: from)) }
-        } catch {
-            refusedDatagrams += 1
-        }
-    }
-
-    private(set) var refusedDatagrams: UInt64 = 0
-    private(set) var gossipTraffic = Traffic()
+    var refusedDatagrams: UInt64 = 0
+    var gossipTraffic = Traffic()
     /// When this process began, in seconds since 1970.
     let startedSeconds: Double = {
         var clock = timespec()
@@ -485,11 +478,7 @@ public final class Agent {
 
     private func perform(_ effect: NodeEffect) {
         switch effect {
-        case .datagram(let bytes, let to):
-            for sealed in (try? datagrams.seal(bytes, to: to)) ?? [] {
-                gossipTraffic.sent += UInt64(sealed.count)
-                socket.send(sealed, to: to)
-            }
+        case .datagram(let bytes, let to): send(datagram: bytes, to: to)
         case .peerFrame(let kind, let payload, let to, let address):
             peers.send(Frame(kind: kind.rawValue, channel: 0, payload: payload), to: to, at: address)
         case .persist(let request): storage.persist(request)
@@ -664,6 +653,7 @@ public final class Agent {
         imageHandover.stop()
         clients.stop()
         peers.stop()
+        datagramStreams.close()
         socket.close()
         timer.close()
         streamTimer.close()

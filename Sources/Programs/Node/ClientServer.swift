@@ -89,6 +89,8 @@ final class ClientServer {
     /// Receives the descriptor of a tunnel connection from another node's Service proxy, and the bytes already read
     /// from it. The descriptor stays open only during the call.
     var onPodTunnel: ((Int32, [UInt8]) -> Void)?
+    /// The same for a connection of ``DatagramStreams``, with the bytes that follow its preamble.
+    var onDatagramStream: ((Int32, [UInt8]) -> Void)?
     /// A connection asks to dial, offer or accept a stream to a service. The receiver owns the link from then on.
     var onStreamFrame: ((FrameLink, FrameKind, Frame, Authority) -> Void)?
 
@@ -204,9 +206,12 @@ final class ClientServer {
             unauthenticated.insert(number)
             stream.onFirstBytes = { [weak self, weak connection] bytes in
                 let isProbe: Bool = bytes.starts(with: LinkTest.greeting)
-                guard isProbe || bytes.starts(with: PodTunnel.preamble) else { return false }
+                let hasDatagrams: Bool = bytes.starts(with: DatagramStreams.preamble)
+                guard isProbe || hasDatagrams || bytes.starts(with: PodTunnel.preamble) else { return false }
                 if let self, let connection {
-                    if !isProbe, let descriptor = connection.link.stream.stream.descriptor {
+                    if hasDatagrams, let descriptor = connection.link.stream.stream.descriptor {
+                        onDatagramStream?(descriptor, Array(bytes.dropFirst(DatagramStreams.preamble.count)))
+                    } else if !isProbe, let descriptor = connection.link.stream.stream.descriptor {
                         onPodTunnel?(descriptor, Array(bytes))
                     }
                     drop(connection)

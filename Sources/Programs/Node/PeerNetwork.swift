@@ -340,8 +340,15 @@ final class PeerNetwork {
     }
 
     /// The next frame opens such a stream again, with small segments.
-    func closeStreamsWithFullSegments() {
-        for peer in outgoing.values where peer.link != nil && !peer.hasSmallSegments {
+    func closeStreamsWithFullSegments() { closeStreams { !$0.hasSmallSegments } }
+
+    /// The next frame opens such a stream again, directly.
+    func closeNeedlessTunnels() {
+        closeStreams { $0.link?.stream.stream.isNeedlesslyTunnelled(to: $0.address) == true }
+    }
+
+    private func closeStreams(where isUnfit: (Outgoing) -> Bool) {
+        for peer in outgoing.values where peer.link != nil && isUnfit(peer) {
             peer.link?.close()
             forget(peer, retry: .zero)
         }

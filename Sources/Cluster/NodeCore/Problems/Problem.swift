@@ -6,6 +6,7 @@ import Wire
 struct Problem: Sendable {
     /// The kinds are declared in the order in which problems are listed: a cause comes before its possible effects.
     enum Kind: String, CaseIterable, Sendable {
+        case refusedLogin
         case nodeDown, nodeUnreachable, nodeUnhealthy, wrongClock, noNftables, lostClaim, lostData, fewCopies
         case restartingWorker, badRollout
         case outOfMemory, crashLoop, failingRequests, failingProbe, cannotStart, podFailed, jobFailed, cannotShip

@@ -61,7 +61,8 @@ extension ProblemList {
             case .badLinks(let address, let links):
                 return problem(
                     .nodeUnreachable, "cannot be reached at \(address)", links,
-                    "open TCP port \(address.port) in both directions and check the route, or correct its --advertise",
+                    "open TCP port \(address.port) in both directions and check the route, or "
+                        + (state.listedNode(node.name) == nil ? "correct its --advertise" : "use up --through-ssh"),
                     describe)
             case .narrowLinks(let ends):
                 var notice: Problem = problem(

@@ -36,13 +36,14 @@ struct ProblemList {
     var flows: [FlowReport] = []
     var shippers: LogShippers = LogShippers()
     var workerProblems: [Problem] = []
+    var tunnels: [TunnelFault] = []
 
     /// `{"total","items":[…],"notices":{"total","items":[…]}}`. Notices are counted separately, because monitoring
     /// programs raise alerts on the outer `total`.
     func document(mayRead: (Query) -> Bool) -> JSONValue {
         let fromState: [Problem] = [
-            nodeProblems, claimProblems, copyProblems, rolloutProblems, workloadProblems, serviceProblems,
-            scatterProblems,
+            refusedLogins, nodeProblems.map(explainedByTunnels), claimProblems, copyProblems, rolloutProblems,
+            workloadProblems, serviceProblems, scatterProblems,
             queueProblems, strandedLogs, skippedRuns, workerProblems,
         ].flatMap { $0 }
         let all: [Problem] = (fromState + flowProblems(beside: fromState)).filter { mayRead($0.source) }
@@ -67,14 +68,15 @@ struct ProblemList {
 extension NodeCore {
     /// The problems that this client may see, as far as this node knows them. Needs no leader.
     /// - Parameter wallClock: milliseconds since 1970.
-    public func problems(for authority: Authority, wallClock: UInt64, flows: [FlowReport], shippers: LogShippers)
-        -> Result<JSONValue, CoterieError>
-    {
+    public func problems(
+        for authority: Authority, wallClock: UInt64, flows: [FlowReport], shippers: LogShippers,
+        tunnels: [TunnelFault] = []
+    ) -> Result<JSONValue, CoterieError> {
         if let fenceError { return .failure(fenceError) }
         let time = ProblemList.Time(wall: wallClock, log: presentLogTime, queue: queueTime)
         let list = ProblemList(
             state: state, nodes: nodeFaults(time), time: time, census: leafCensus, stores: stores, flows: flows,
-            shippers: shippers, workerProblems: workerProblems(time))
+            shippers: shippers, workerProblems: workerProblems(time), tunnels: tunnels)
         return .success(list.document { AccessTable.verdict(on: .query($0), by: authority, state) == .allowed })
     }
 }

@@ -1,0 +1,59 @@
+// Why a node of `up --through-ssh` has no tunnel to another, and what that adds to the list of problems.
+import Model
+import Wire
+
+public struct TunnelFault: Equatable, Sendable {
+    /// The names of the node that logs in, and of the other.
+    public var from: String
+    public var to: String
+    /// What ssh has said.
+    public var reason: String
+    /// Whether sshd has refused the cluster's key, or ssh the host's. Such a login is rarely tried again.
+    public var isRefusal: Bool
+
+    public init(from: String, to: String, reason: String, isRefusal: Bool) {
+        self.from = from
+        self.to = to
+        self.reason = reason
+        self.isRefusal = isRefusal
+    }
+
+    public init(_ document: JSONValue) {
+        func text(_ key: String) -> String { document[key]?.stringValue ?? "" }
+        self.init(
+            from: text("from"), to: text("to"), reason: text("reason"),
+            isRefusal: document["refused"] == true)
+    }
+
+    public var document: JSONValue {
+        ["from": .string(from), "to": .string(to), "reason": .string(reason), "refused": .bool(isRefusal)]
+    }
+}
+
+extension ProblemList {
+    var refusedLogins: [Problem] {
+        let cluster: String = state.hostList?["cluster"]?.stringValue ?? "coterie"
+        return tunnels.filter(\.isRefusal).map { fault in
+            Problem(
+                kind: .refusedLogin, object: ("Node", fault.to), source: .status,
+                message: "node \(fault.from) cannot log in to \(fault.to) through ssh", lastError: fault.reason,
+                remedy: "it is tried rarely, to avoid a ban; this command restores the keys, and tries at once",
+                command: ["up", "--detach", "--name", cluster])
+        }
+    }
+
+    /// Adds ssh's reason to the problem of a node that others do not reach.
+    func explainedByTunnels(_ problem: Problem) -> Problem {
+        let name: String = problem.object.name
+        let faults: [TunnelFault] = tunnels.filter { !$0.isRefusal }
+        guard [.nodeDown, .nodeUnreachable].contains(problem.kind),
+            let fault = faults.first(where: { $0.to == name }) ?? faults.first(where: { $0.from == name })
+        else { return problem }
+        var explained: Problem = problem
+        explained.lastError = (problem.lastError.map { $0 + "; " } ?? "") + "from \(fault.from): \(fault.reason)"
+        if problem.kind == .nodeUnreachable {
+            explained.remedy = "let \(fault.from) reach the sshd of \(fault.to), or open the nodes' port between them"
+        }
+        return explained
+    }
+}
