@@ -22,6 +22,8 @@ package struct HostList: Equatable, Sendable {
         package var startsAtBoot: Bool = true
         /// A checksum of the `PATH` of the owner's ssh session there.
         package var path: String?
+        /// Nil without `--through-ssh`.
+        package var tunnel: TunnelHost?
         package var revision: Int64 = 0
         package var isRemoved: Bool = false
         /// Only in a ``HostsRecord``: this machine has never found the node under the name `host`, which may therefore
@@ -42,6 +44,7 @@ package struct HostList: Equatable, Sendable {
             id = item["id"]?.stringValue
             flags = item.texts("flags")
             path = item["path"]?.stringValue
+            tunnel = item["tunnel"].flatMap(TunnelHost.init)
             startsAtBoot = item["autostart"] != false
             revision = min(item.int("revision"), Int64.max / 2)
             isRemoved = item["removed"] == true
@@ -55,6 +58,7 @@ package struct HostList: Equatable, Sendable {
                 "autostart": .bool(startsAtBoot), "revision": .int(revision),
             ])
             members.text("path", unlessEmpty: path ?? "")
+            if let tunnel { members.append(.init("tunnel", tunnel.document)) }
             members.flag("removed", isRemoved)
             members.flag("learned", isLearned)
             return .object(members)
@@ -68,9 +72,10 @@ package struct HostList: Equatable, Sendable {
         }
 
         /// Orders two versions of an entry. The text breaks ties, so that all copies keep the same version.
+        /// Earlier releases drop the tunnel when they copy an entry.
         fileprivate func supersedes(_ other: Entry) -> Bool {
-            (revision, isRemoved ? 1 : 0, document.text())
-                > (other.revision, other.isRemoved ? 1 : 0, other.document.text())
+            (revision, isRemoved ? 1 : 0, tunnel == nil ? 0 : 1, document.text())
+                > (other.revision, other.isRemoved ? 1 : 0, other.tunnel == nil ? 0 : 1, other.document.text())
         }
     }
 
@@ -86,6 +91,12 @@ package struct HostList: Equatable, Sendable {
 
     package var hasLoginEnvironment: Bool { !settingRevision.isMultiple(of: 2) }
     package var isLikeSSH: Bool { !likeSSHRevision.isMultiple(of: 2) }
+
+    /// The ids of the tunnels of removed nodes.
+    package var endedTunnels: [String] {
+        let used: [String] = entries.filter { !$0.isRemoved }.compactMap(\.tunnel?.id)
+        return entries.compactMap(\.tunnel?.id).filter { !used.contains($0) }
+    }
 
     package init(cluster: String, mark: String) {
         self.cluster = cluster
@@ -144,6 +155,7 @@ package struct HostList: Equatable, Sendable {
     package mutating func remove(_ ids: [String]) {
         for var entry in entries where ids.contains(entry.id ?? "") {
             entry.isRemoved = true
+            entry.tunnel = entry.tunnel?.withoutKey
             update(entry)
         }
     }

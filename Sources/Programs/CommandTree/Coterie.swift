@@ -23,7 +23,10 @@ struct Coterie: ParsableCommand {
             6 deadline passed or outcome unknown, 7 partial result, 130 interrupted.
             """,
         version: versionText,
-        subcommands: [HostSessionCommand.self, HostKeeperCommand.self, HostRelayCommand.self, RelayCommand.self],
+        subcommands: [
+            HostSessionCommand.self, HostKeeperCommand.self, HostRelayCommand.self, RelayCommand.self,
+            TunnelCommand.self,
+        ],
         groupedSubcommands: [
             CommandGroup(
                 name: "First steps:",

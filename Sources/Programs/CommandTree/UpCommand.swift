@@ -52,7 +52,7 @@ struct UpCommand: ParsableCommand {
     var data: String?
     @Option(
         help:
-            "A YAML file with the keys name, nodes, hosts, workers, data, sandbox, cores, nice, job-storage, shared-dir, cdi-dir, gpu, tag, like-ssh, login-env, http, http-users, queue, queue-users, log-level, log-format."
+            "A YAML file with the keys name, nodes, hosts, workers, data, sandbox, cores, nice, job-storage, shared-dir, cdi-dir, gpu, tag, like-ssh, login-env, through-ssh, http, http-users, queue, queue-users, log-level, log-format."
     )
     var config: String?
     @Option(help: "How pods are isolated: auto, namespaces or none.") var sandbox: String?
@@ -71,6 +71,11 @@ struct UpCommand: ParsableCommand {
     var likeSsh: Bool = false
     @Flag(help: "On hosts: your sandboxed jobs get the PATH and the writable home of your ssh login, from now on.")
     var loginEnv: Bool = false
+    @Flag(
+        help:
+            "On hosts: nodes that cannot connect directly use ssh, from now on. Adds a restricted key to authorized_keys."
+    )
+    var throughSsh: Bool = false
     @Option(help: ArgumentHelp("On hosts: a setting that returns to its default, such as cores.", valueName: "setting"))
     var unset: [String] = []
     @Option(
@@ -86,6 +91,7 @@ struct UpCommand: ParsableCommand {
         "job-storage": .size, "nice": .integer, "like-ssh": .choice(["on", "off"]),
         "sandbox": .choice(SandboxMode.allCases.map(\.rawValue)), "tag": .strings,
         "hosts": .strings, "workers": .strings, "login-env": .choice(["on", "off"]),
+        "through-ssh": .choice(["on", "off"]),
         "http": .choice(["on", "off"]), "http-users": .choice(["owner", "local"]), "queue": .choice(["on", "off"]),
         "queue-users": .choice(["owner", "any"]),
         "log-level": .choice(LogLevel.allCases.map(\.rawValue)),
@@ -162,12 +168,16 @@ struct UpCommand: ParsableCommand {
         }
         let loginEnvironment: Bool? = choice("login-env", flag: loginEnv)
         let isLikeSSH: Bool? = choice("like-ssh", flag: likeSsh)
+        let isThroughSSH: Bool? = choice("through-ssh", flag: throughSsh)
         let isLocal: Bool = wish.nodes != nil || ClusterRegistry.read().contains { $0.name == wish.name }
         let isHosted: Bool = !isLocal && wish.name.flatMap(HostedCluster.named) != nil
         guard !all.isEmpty || HostsRecord.names.contains(wish.name ?? "") || isHosted else {
-            guard autostart == nil, loginEnvironment == nil, isLikeSSH == nil, unset.isEmpty, lost.isEmpty else {
+            guard autostart == nil, loginEnvironment == nil, isLikeSSH == nil, isThroughSSH == nil, unset.isEmpty,
+                lost.isEmpty
+            else {
                 throw CoterieError(
-                    .badInput, "--autostart, --like-ssh, --login-env, --unset and --lost are for a cluster on hosts",
+                    .badInput,
+                    "--autostart, --like-ssh, --login-env, --through-ssh, --unset and --lost are for a cluster on hosts",
                     hint: "name it with --name, or one of its hosts with --hosts")
             }
             return nil
@@ -189,6 +199,6 @@ struct UpCommand: ParsableCommand {
         return HostsUp.Wish(
             name: name, hosts: members, workers: workers, lost: try lost.flatMap(SSHHost.list), data: wish.data,
             flags: try AgentFlags(setting: wish.flags, unsetting: unset), autostart: autostart,
-            loginEnvironment: loginEnvironment, isLikeSSH: isLikeSSH, detach: detach)
+            loginEnvironment: loginEnvironment, isLikeSSH: isLikeSSH, isThroughSSH: isThroughSSH, detach: detach)
     }
 }

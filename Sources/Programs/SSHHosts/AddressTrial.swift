@@ -7,14 +7,14 @@ import Model
 final class AddressTrial {
     private static let addressLimit: Int = 8
 
-    /// The addresses that listen, beginning with the preferred one. Empty if there is nothing to choose.
+    /// The addresses that listen, beginning with the preferred one. Empty if there is nothing to choose, unless `always` was given.
     private(set) var addresses: [SocketAddress] = []
     private var sockets: [Int32] = []
 
-    init(preferring preferred: SocketAddress) {
+    init(preferring preferred: SocketAddress, always: Bool) {
         let others: [SocketAddress] = InterfaceAddress.all().filter { $0.host != preferred.host }
             .map { SocketAddress(host: $0.host, port: preferred.port) }
-        guard !others.isEmpty else { return }
+        guard always || !others.isEmpty else { return }
         for address in ([preferred] + others).prefix(AddressTrial.addressLimit) {
             guard let socket = PortProbe.listen(at: address) else { continue }
             addresses.append(address)

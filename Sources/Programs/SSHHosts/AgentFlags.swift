@@ -4,7 +4,7 @@ import Model
 package struct AgentFlags: Sendable {
     private static let settings: [String] = [
         "sandbox", "cores", "job-storage", "shared-dir", "cdi-dir", "gpu", "tag", "log-level", "log-format",
-        "login-env", "like-ssh", "nice",
+        "login-env", "like-ssh", "through-ssh", "nice",
     ]
 
     /// Pairs of a flag and its value.

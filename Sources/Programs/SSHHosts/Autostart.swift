@@ -47,8 +47,7 @@ struct Autostart {
             throw refusal(
                 "an earlier release has started it", hint: "run coterie down \(cluster), and then this command")
         }
-        // cron, systemd and the shell each give some of these characters a meaning, even within quotes.
-        guard !node.directory.contains(where: { "%$\\\"'!".contains($0) || $0.isNewline }) else {
+        guard node.hasPlainPath else {
             throw refusal(
                 "\(node.directory) has a special character",
                 hint: "after a reboot, run: \(HostsRecord.upCommand(cluster))")
@@ -100,15 +99,9 @@ struct Autostart {
 
     private var command: String { "'\(node.program)' \(HostKeeperCommand.name) '\(node.directory)' --boot " }
 
-    /// Succeeds if the program's path is this user's. Where the directory is missing, any user can create it.
-    private var ownerCheck: String {
-        let top: String = node.isInUsualPlace ? HostedCluster.parent : node.directory
-        return "/usr/bin/test -O '\(top)' -a ! -h '\(top)'"
-    }
-
     // MARK: - cron
 
-    private var cronPrefix: String { "@reboot \(ownerCheck) && " + command }
+    private var cronPrefix: String { "@reboot \(node.ownerCheck) && " + command }
 
     /// The pid files are for hosts that hide other users' processes.
     private static var cronRuns: Bool {
@@ -187,7 +180,7 @@ struct Autostart {
             ConditionPathExists=\(Autostart.file(in: node))
 
             [Service]
-            ExecStartPre=\(ownerCheck)
+            ExecStartPre=\(node.ownerCheck)
             ExecStart=\(command)\(id)
 
             [Install]

@@ -9,6 +9,8 @@ final class ClusterHost {
     let link: HostLink
     var state: HostState
     var facts: HostFacts?
+    /// How the other hosts log in to it, once this command has prepared that.
+    var tunnel: TunnelHost?
     /// See ``KeepAnswer/autostart``.
     var autostart: String?
     /// Whether this command has stopped a running node there.

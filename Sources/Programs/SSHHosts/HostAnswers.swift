@@ -38,6 +38,7 @@ struct MemberState: HostMessage {
     var name: String = ""
     var state: String = ""
     var role: String = ""
+    var address: String = ""
     var isWorker: Bool = false
 
     mutating func fields(_ field: inout MessageFields) {
@@ -45,6 +46,7 @@ struct MemberState: HostMessage {
         field("name", &name)
         field("state", &state)
         field("role", &role)
+        field("address", &address, mayBeAbsent: true)
         field("worker", &isWorker, mayBeAbsent: true)
     }
 }
@@ -104,6 +106,7 @@ struct NodeIdentity: HostMessage {
     var hasStaleAddress: Bool = false
     /// The node has an ``SSHLogin``.
     var isLikeSSH: Bool = false
+    var hasTunnels: Bool = false
 
     mutating func fields(_ field: inout MessageFields) {
         field("directory", &directory)
@@ -123,6 +126,7 @@ struct NodeIdentity: HostMessage {
         field("moved", &hasMoved)
         field("staleAddress", &hasStaleAddress)
         field("likeSsh", &isLikeSSH)
+        field("tunnels", &hasTunnels)
     }
 }
 
@@ -272,10 +276,13 @@ struct KeepAnswer: HostMessage {
     var note: String?
     /// What other credentials can do on this node, if it has no sandbox.
     var exposure: String?
+    /// Why its line in `authorized_keys` stays.
+    var keyNote: String?
 
     mutating func fields(_ field: inout MessageFields) {
         field("autostart", &autostart)
         field("exposure", &exposure)
+        field("keyNote", &keyNote)
         field("note", &note)
     }
 }

@@ -1,5 +1,6 @@
 // `coterie host-node`: the parent process of a hosted node's agent, started by `up --hosts` or at boot. While the agent
-// runs, it keeps the list of hosts current and the node's files young. It ends with the agent, and never restarts it.
+// runs, it keeps the list of hosts current, the node's files young, and its ssh tunnels running.
+// It ends with the agent, and never restarts it.
 import ArgumentParser
 import Client
 import CommandKit
@@ -27,11 +28,9 @@ package struct HostKeeperCommand: ParsableCommand {
             guard Autostart.isDue(boot, in: node) else { return }
             try HostKeeperCommand.imitateSession(of: node)
         }
-        let lock: Int32 = open(node.keeperLock, O_RDWR | O_CREAT | O_CLOEXEC, 0o600)
-        guard lock >= 0 else { throw CoterieError(.failed, "cannot open \(node.keeperLock): \(errnoMessage())") }
-        guard flock(lock, LOCK_EX | LOCK_NB) == 0 else { throw CoterieError(.busy, "the node in \(directory) runs") }
-        ftruncate(lock, 0)
-        _ = writeAll(lock, "\(getpid())".utf8)
+        guard try HostedNode.lockForThisProcess(node.keeperLock) else {
+            throw CoterieError(.busy, "the node in \(directory) runs")
+        }
         // Check again, because `down` may have run before it could see this process.
         if let boot, !Autostart.isDue(boot, in: node) { return }
         try Invocation.runLoop { [boot] loop in
@@ -65,6 +64,7 @@ private final class HostKeeper {
     private let loop: EventLoop
     private let ended: LoopCondition = LoopCondition()
     private var exitCode: Int32?
+    private var removedKeys: Set<String> = []
     private var warnings: Set<String> = []
 
     init(_ node: HostedNode, loop: EventLoop) {
@@ -88,7 +88,13 @@ private final class HostKeeper {
         loop.spawn { [self] in
             while await pause(HostKeeper.listInterval) {
                 do throws(CoterieError) { _ = try await node.exchangeList(client) } catch { warn("\(error)") }
+                await removeEndedKeys()
             }
+        }
+        loop.spawn { [self] in
+            repeat {
+                do throws(CoterieError) { try node.tunnels.startService(loop: loop) } catch { warn("\(error)") }
+            } while await pause(.seconds(1))
         }
         var age: Int
         repeat {
@@ -99,6 +105,7 @@ private final class HostKeeper {
         // The agent ends with this code if it was removed or its cluster was recovered without it. No reboot cures that.
         if exitCode == Model.ExitCode.notAllowed.rawValue || LeftFile.refusal(in: node.data) != nil {
             do { try await Autostart(node: node, loop: loop).remove() } catch { warn("\(error)") }
+            if let note = await node.tunnels.end(loop: loop) { warn(note) }
         }
         // A stopped node should last for the cleaner's whole age limit.
         await refreshFiles(FileRefresh(youngSeconds: max(1, age / 1_000), youngSecondsInPods: .max))
@@ -124,6 +131,14 @@ private final class HostKeeper {
         do { _ = try ChildProcess(loop: loop, options: options) { [self] in end($0.shellCode) } } catch {
             throw CoterieError(.failed, "cannot start \(options.program): \(error)")
         }
+    }
+
+    /// A shared home has the lines of all hosts, also of those that were off when they were removed.
+    private func removeEndedKeys() async {
+        guard let own = node.tunnels.identity?.id, let list = try? HostList.read(in: node.data) else { return }
+        let ended: [String] = list.endedTunnels.filter { $0 != own && !removedKeys.contains($0) }
+        do { try await HostedTunnels.changeKeys(removing: ended, loop: loop) } catch { return warn("\(error)") }
+        removedKeys.formUnion(ended)
     }
 
     private func end(_ code: Int32) {

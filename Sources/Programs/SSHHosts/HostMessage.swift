@@ -94,6 +94,11 @@ extension HostList: HostValue {
     var json: JSONValue { document }
 }
 
+extension TunnelHost: HostValue {
+    init(json: JSONValue) throws(CoterieError) { self = try require(TunnelHost(json), is: "a host with tunnels") }
+    var json: JSONValue { document }
+}
+
 /// For a document that is only shown.
 extension JSONValue: HostValue {
     init(json: JSONValue) { self = json }

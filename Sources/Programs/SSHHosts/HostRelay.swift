@@ -7,6 +7,7 @@ import CommandKit
 import EventLoop
 import Glibc
 import Model
+import Transport
 import Wire
 
 package struct HostRelayCommand: ParsableCommand {
@@ -45,7 +46,8 @@ private final class HostRelay {
     private let loop: EventLoop
     private let client: ClusterClient
     private var nodes: Set<SocketAddress> = []
-    private var consoles: Set<SocketAddress> = []
+    /// The node that each console belongs to.
+    private var consoleNodes: [SocketAddress: SocketAddress] = [:]
     private var voters: [String] = []
     private var knowsLeader: Bool = false
     private var hasFailedToConnect: Bool = false
@@ -57,6 +59,7 @@ private final class HostRelay {
             loop: loop, endpoints: [SocketAddress(host: .unix(path: data + "/agent.sock"), port: 0)], key: nil,
             origin: data, timeout: .seconds(10))
         client.stayWithGivenNodes()
+        NodeTunnels.use(of: data)
     }
 
     func serve(cluster: String) async throws {
@@ -99,14 +102,14 @@ private final class HostRelay {
     private func learnPorts() async throws(CoterieError) {
         let members: [JSONValue] = try await client.query(.members).list("members")
         nodes = []
-        consoles = []
+        consoleNodes = [:]
         voters = members.filter { $0["role"] == "voter" || $0["role"] == "leader" }.map { $0.string("address") }
         knowsLeader = members.contains { $0["role"] == "leader" }
         for member in members where member["state"] != "left" {
             guard let address = SocketAddress(text: member.string("address")), address.port > 0 else { continue }
             nodes.insert(address)
             guard let port = member["httpPort"]?.intValue else { continue }
-            consoles.insert(SocketAddress(host: address.host, port: UInt16(clamping: port)))
+            consoleNodes[SocketAddress(host: address.host, port: UInt16(clamping: port))] = address
         }
     }
 
@@ -114,9 +117,14 @@ private final class HostRelay {
         let foreign = UVError(errno: RelayRoute.foreignPort)
         guard let address = SocketAddress(text: text) else { return then(.failure(foreign)) }
         // The address may be that of a member which has just joined.
-        if !nodes.contains(address), !consoles.contains(address) { try? await learnPorts() }
-        guard nodes.contains(address) || consoles.contains(address) else { return then(.failure(foreign)) }
-        guard consoles.contains(address), SocketAddress.Host.ofInterfaces().contains(address.host) else {
+        if !nodes.contains(address), consoleNodes[address] == nil { try? await learnPorts() }
+        let consoleNode: SocketAddress? = consoleNodes[address]
+        guard nodes.contains(address) || consoleNode != nil else { return then(.failure(foreign)) }
+        // No tunnel leads to a console. The client moves on to this host's own, without waiting for a firewall.
+        if let consoleNode, NodeTunnels.socket(to: consoleNode) != nil {
+            return then(.failure(UVError(errno: EHOSTUNREACH)))
+        }
+        guard consoleNode != nil, SocketAddress.Host.ofInterfaces().contains(address.host) else {
             return NodeDialer.connectDirectly(to: address, loop: loop) { [self] result in
                 if case .failure = result { hasFailedToConnect = true }
                 then(result)

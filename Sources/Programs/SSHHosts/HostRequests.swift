@@ -6,6 +6,7 @@ import Wire
 enum HostVerb: String {
     case claim, identify, look, listen, start, awaitMembership, probe, joinToken, logIn, renew, remove, keep, status
     case settle, work, saveCheckpoints, stop, runningPeers, endOfLog, storeList, reset, recover, awaitPlainNodes
+    case admitTunnels, openTunnels
 }
 
 protocol HostRequest: HostMessage {
@@ -62,6 +63,29 @@ enum Request {
     struct Listen: HostRequest {
         typealias Answer = ListeningAddresses
         static let verb: HostVerb = .listen
+        /// Whether to listen even if the host has only one address.
+        var always: Bool = false
+
+        mutating func fields(_ field: inout MessageFields) { field("always", &always) }
+    }
+
+    /// Gives the host a key of the cluster's own, and lets that key in.
+    struct AdmitTunnels: HostRequest {
+        typealias Answer = TunnelHost
+        static let verb: HostVerb = .admitTunnels
+        /// The user's name for the cluster, for hints.
+        var name: String = ""
+
+        mutating func fields(_ field: inout MessageFields) { field("name", &name) }
+    }
+
+    /// Tries to open a tunnel to each of these hosts. The answer is a ``TunnelReport``.
+    struct OpenTunnels: HostRequest {
+        typealias Answer = JSONValue
+        static let verb: HostVerb = .openTunnels
+        var hosts: [TunnelListing] = []
+
+        mutating func fields(_ field: inout MessageFields) { field("hosts", &hosts) }
     }
 
     /// Configures the node and starts its agent. A new node without a token founds a cluster.
@@ -77,6 +101,8 @@ enum Request {
         var token: String?
         var isFounding: Bool = false
         var address: String?
+        /// The addresses of other nodes.
+        var taken: [String] = []
         var isLikeSSH: Bool = false
 
         mutating func fields(_ field: inout MessageFields) {
@@ -89,6 +115,7 @@ enum Request {
             field("token", &token)
             field("founding", &isFounding)
             field("address", &address)
+            field("taken", &taken)
             field("likeSsh", &isLikeSSH)
         }
     }
@@ -104,8 +131,12 @@ enum Request {
         typealias Answer = SilentAddresses
         static let verb: HostVerb = .probe
         var addresses: [String] = []
+        var usesTunnels: Bool = false
 
-        mutating func fields(_ field: inout MessageFields) { field("addresses", &addresses) }
+        mutating func fields(_ field: inout MessageFields) {
+            field("addresses", &addresses)
+            field("tunnels", &usesTunnels)
+        }
     }
 
     /// Makes a join token with this lifetime.
@@ -159,6 +190,7 @@ enum Request {
         var list: HostList = HostList(cluster: "", mark: "")
         var login: LoginGrant?
         var startsAtBoot: Bool = false
+        var hasTunnels: Bool = false
         var isLikeSSH: Bool = false
 
         mutating func fields(_ field: inout MessageFields) {
@@ -166,6 +198,7 @@ enum Request {
             field("list", &list)
             field("login", &login)
             field("autostart", &startsAtBoot)
+            field("tunnels", &hasTunnels)
             field("likeSsh", &isLikeSSH)
         }
     }
@@ -215,10 +248,13 @@ enum Request {
         typealias Answer = StopAnswer
         static let verb: HostVerb = .stop
         var deletes: Bool = false
+        /// Whether the node was removed, and so loses its line in `authorized_keys`.
+        var isRemoved: Bool = false
         var work: RunningWork = RunningWork()
 
         mutating func fields(_ field: inout MessageFields) {
             field("delete", &deletes)
+            field("removed", &isRemoved)
             field("work", &work)
         }
     }

@@ -36,6 +36,8 @@ package struct HostSessionCommand: ParsableCommand {
 /// Handles the requests of one ssh connection from `up --hosts`. Confined to the event loop.
 package final class HostSession {
     static let shortTimeout: TimeSpan = .seconds(5)
+    /// How long the tunnels may take to lead to a node that has just started.
+    private static let routeTimeout: TimeSpan = .seconds(15)
 
     private let node: HostedNode
     private let loop: EventLoop
@@ -50,6 +52,8 @@ package final class HostSession {
     /// session ends.
     private var isOnTrial: Bool = false
     private var leavesAfterTrial: Bool = false
+    /// Whether this session has given the node tunnels that it was not yet told to keep.
+    private var hasNewTunnels: Bool = false
 
     init(_ node: HostedNode, loop: EventLoop) throws {
         self.node = node
@@ -59,6 +63,7 @@ package final class HostSession {
         guard lock >= 0 else { throw CoterieError(.failed, "\(node.directory) was not made by coterie up") }
         isLocked = flock(lock, LOCK_EX | LOCK_NB) == 0
         isDisposable = isLocked && node.isEmpty
+        NodeTunnels.use(of: node.data)
     }
 
     func serve() async throws {
@@ -73,6 +78,8 @@ package final class HostSession {
         }
         client.close()
         if isOnTrial { _ = try await node.stop(loop: loop) }
+        if isLocked { node.tunnels.endTrial() }
+        if hasNewTunnels, let note = await node.tunnels.end(loop: loop) { writeWarning(note) }
         if isDisposable { try await node.delete(loop: loop) }
     }
 
@@ -100,8 +107,13 @@ package final class HostSession {
         case .claim: return try await answer(Request.Claim.self, with: claim)
         case .identify: return try await answer(Request.Identify.self) { _ in try await node.identity(client) }
         case .listen:
-            trial = AddressTrial(preferring: try node.address(seeds: []))
+            trial = nil
+            trial = AddressTrial(
+                preferring: try node.address(seeds: []), always: try Request.Listen(json: order).always)
             return ListeningAddresses(addresses: trial?.addresses.map(\.description) ?? []).json
+        case .admitTunnels: return try await answer(Request.AdmitTunnels.self, with: admitTunnels)
+        case .openTunnels:
+            return try await node.tunnels.open(to: try Request.OpenTunnels(json: order).hosts, loop: loop).document
         case .runningPeers: return PeerList(peers: try await node.runningPeers(loop: loop)).json
         case .endOfLog: return try RecoverCommand.endOfLog(in: node.data)
         case .storeList:
@@ -113,14 +125,23 @@ package final class HostSession {
         case .awaitMembership:
             let setup: HostSetup = try node.setup()
             do { return try await setup.untilMember(client, loop, isOnTrial: isOnTrial) } catch {
-                throw setup.isRunning ? error : node.endOfAgent
+                guard setup.isRunning else { throw node.endOfAgent }
+                guard let fault = TunnelReport(in: node.data)?.faults.first else { throw error }
+                throw CoterieError(
+                    error.code, "\(error.message); to \(fault.to): \(fault.reason)", hint: HostsTunnels.sshdHint)
             }
         case .reset:
-            _ = try await stop(Request.Stop())
+            _ = try await stop(Request.Stop(isRemoved: true))
             return ResetAnswer(previous: try NodeReset.run(in: try node.setup().data)).json
         case .probe:
-            return SilentAddresses(silent: await HostSession.silent(try Request.Probe(json: order).addresses, loop))
-                .json
+            let probe: Request.Probe = try Request.Probe(json: order)
+            guard probe.usesTunnels else {
+                return SilentAddresses(silent: await HostSession.silent(probe.addresses, loop)).json
+            }
+            var silent: [String] = []
+            let deadline: MonotonicTime = loop.now + HostSession.routeTimeout
+            for address in probe.addresses where await !answers([address], by: deadline) { silent.append(address) }
+            return SilentAddresses(silent: silent).json
         case .joinToken:
             let lifetime: TimeSpan = .seconds(try Request.JoinToken(json: order).seconds)
             return try await TokenRequest(kind: .join, lifetime: lifetime).send(client, loop)
@@ -179,7 +200,9 @@ package final class HostSession {
     private func keep(_ order: Request.Keep) async throws -> KeepAnswer {
         isOnTrial = false
         isDisposable = false
+        hasNewTunnels = false
         try node.merge(order.list)
+        let keyNote: String? = order.hasTunnels ? nil : await node.tunnels.end(loop: loop)
         if let login = order.login { try OwnerLogin.store(login, in: node) }
         try writeFileDurably(node.directory + "/session-path", Array((environment("PATH") ?? "").utf8), mode: 0o600)
         try writeFileDurably(
@@ -191,10 +214,42 @@ package final class HostSession {
         do {
             guard order.startsAtBoot else {
                 try await autostart.remove()
-                return KeepAnswer(autostart: "off", exposure: exposure)
+                return KeepAnswer(autostart: "off", exposure: exposure, keyNote: keyNote)
             }
-            return KeepAnswer(autostart: try await autostart.install(cluster: order.name).rawValue, exposure: exposure)
-        } catch { return KeepAnswer(autostart: "none", note: "\(error)", exposure: exposure) }
+            return KeepAnswer(
+                autostart: try await autostart.install(cluster: order.name).rawValue, exposure: exposure,
+                keyNote: keyNote)
+        } catch { return KeepAnswer(autostart: "none", note: "\(error)", exposure: exposure, keyNote: keyNote) }
+    }
+
+    private func admitTunnels(_ order: Request.AdmitTunnels) async throws -> TunnelHost {
+        let isRunning: Bool = try node.setup().isRunning
+        if node.tunnels.identity == nil {
+            guard !isRunning || node.runsThisProgram else {
+                throw CoterieError(
+                    .conflict, "--through-ssh needs a restart, because the nodes run other programs",
+                    hint: "first run: coterie down \(order.name)")
+            }
+            hasNewTunnels = true
+        }
+        if !isRunning { try node.linkProgram() }
+        let own: HostedTunnels.Identity = try await node.tunnels.makeIdentity(loop: loop)
+        var host: TunnelHost = TunnelHost()
+        (host.id, host.key) = (own.id, own.privateKey)
+        do {
+            try await node.tunnels.authorize(own, loop: loop)
+            host.endpoints = node.sshEndpoints
+        } catch { host.obstacle = error.message }
+        return host
+    }
+
+    /// Waits until one of these nodes accepts a connection, directly or through a tunnel.
+    private func answers(_ addresses: [String], by deadline: MonotonicTime) async -> Bool {
+        while await !RelayRoute.anyAnswers(addresses, loop: loop) {
+            guard loop.now < deadline else { return false }
+            await loop.sleep(.milliseconds(100))
+        }
+        return true
     }
 
     /// A warning if this node has no sandbox, and credentials without `admin` can run code on it.
@@ -220,6 +275,9 @@ package final class HostSession {
             note = "\(error)"
         }
         let wasRunning: Bool = try await node.stop(with: order.work, loop: loop)
+        if order.deletes || order.isRemoved, let keyNote = await node.tunnels.end(loop: loop) {
+            note = note.map { "\($0); \(keyNote)" } ?? keyNote
+        }
         if order.deletes {
             try await node.delete(loop: loop)
             isDisposable = false
@@ -284,12 +342,16 @@ package final class HostSession {
         leavesAfterTrial = !order.isFounding
         var seeds: [String] = order.seeds
         if let text = order.token {
+            let token: AccessToken = try AccessToken(text, kind: .join)
+            if node.tunnels.identity != nil {
+                _ = await answers(token.addresses.map(\.description), by: loop.now + HostSession.routeTimeout)
+            }
             let grant: JSONValue
-            do { grant = try await AccessToken(text, kind: .join).redeem(loop: loop).grant } catch {
+            do { grant = try await token.redeem(loop: loop).grant } catch {
                 throw CoterieError(
                     error.code, "it cannot reach its peers: \(error.message)",
                     hint:
-                        "open that port between the hosts; or stop the cluster first, so that they choose their networks again"
+                        "open that port between the hosts, or add --through-ssh; or stop the cluster first, so that they choose their networks again"
                 )
             }
             try before.store(try ClusterKey(granted: grant))
@@ -302,7 +364,7 @@ package final class HostSession {
         }
         try node.configure(
             name: before.hasNode ? before.name : order.name, cluster: order.cluster, seeds: seeds,
-            chosen: order.address.flatMap { SocketAddress(text: $0) }?.host,
+            chosen: order.address.flatMap { SocketAddress(text: $0) }?.host, taken: order.taken,
             isWorker: before.isWorker || order.isWorker)
         try node.remember(mark: order.mark, flags: order.flags)
         // Only `keep` takes the setting away, because a host that was off may have an outdated list.
@@ -310,13 +372,18 @@ package final class HostSession {
         return try AgentStatus(json: try await node.start(answering: client, loop: loop))
     }
 
-    /// Returns the addresses in the list at which nothing accepts a TCP connection.
+    /// Returns the addresses in the list at which nothing accepts a direct TCP connection.
     static func silent(_ addresses: [String], _ loop: EventLoop) async -> [String] {
         let attempts: Int = 3
-        return await loop.blocking {
-            addresses.filter { text in
-                !(0..<attempts).contains { _ in SocketAddress(text: text).map(PortProbe.answers) ?? false }
+        var silent: Set<String> = Set(addresses)
+        let probes: [LoopFuture<Void>] = addresses.map { text in
+            LoopFuture(on: loop) {
+                for _ in 0..<attempts where silent.contains(text) {
+                    if await RelayRoute.anyAnswers([text], usesTunnels: false, loop: loop) { silent.remove(text) }
+                }
             }
         }
+        _ = await results(of: probes)
+        return addresses.filter(silent.contains)
     }
 }

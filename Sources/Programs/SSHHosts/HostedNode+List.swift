@@ -122,7 +122,7 @@ extension HostedNode {
             peers: peers.map { NodeName(id: $0.id.description, name: "the node at \($0.address)") },
             hasMoved: isGone(setup.storedAddresses?.bind),
             hasStaleAddress: isGone(live.flatMap { SocketAddress(text: $0.status.node.address) }),
-            isLikeSSH: savedLogin != nil)
+            isLikeSSH: savedLogin != nil, hasTunnels: tunnels.identity != nil)
     }
 
     // MARK: - Recovery

@@ -8,6 +8,7 @@
 //     data/environment    the agent's environment, for a start after a reboot
 //     data/ssh-login.json the ``SSHLogin`` of `--like-ssh`; data/t has its links
 //     data/hosts.json     the ``HostList``; members.json has the full members, also those that `up` did not start
+//     data/tunnels/       the ``HostedTunnels`` of `--through-ssh`
 //     data/login.*        the owner's login (``HostedCluster``)
 import Client
 import ClusterCommands
@@ -22,7 +23,7 @@ import Pods
 import Transport
 import Wire
 
-struct HostedNode {
+struct HostedNode: Sendable {
     private static let socketPathLimit: Int = 100
     private static let portStep: Int = 10
     private static let portSets: Int = 100
@@ -64,13 +65,35 @@ struct HostedNode {
         directoryEntries(usualParent).map { usualParent + "/" + $0 }.filter { realPath($0) == realPath(directory) }
     }
 
-    /// The process id of the node's ``HostKeeper``, if it runs. The lock is tested last, because the test holds it for a
-    /// moment, which could turn away a keeper that is starting.
-    var keeper: Int32? {
-        guard let pid = textFile(keeperLock).flatMap({ Int32($0) }),
-            NodeProcess.arguments(of: pid).first == HostKeeperCommand.name
-        else { return nil }
-        let lock: Int32 = open(keeperLock, O_RDONLY | O_CLOEXEC)
+    /// The process id of the node's ``HostKeeper``, if it runs.
+    var keeper: Int32? { HostedNode.holder(of: keeperLock, running: HostKeeperCommand.name) }
+    var tunnels: HostedTunnels { HostedTunnels(node: self) }
+
+    /// cron, systemd, sshd and the shell each give some other characters a meaning, even within quotes.
+    var hasPlainPath: Bool { !directory.contains { "%$\\\"'!".contains($0) || $0.isNewline } }
+
+    /// A command that succeeds if the program's path is this user's. Where the directory is missing, any user can create it.
+    var ownerCheck: String {
+        let top: String = isInUsualPlace ? usualParent : directory
+        return "/usr/bin/test -O '\(top)' -a ! -h '\(top)'"
+    }
+
+    /// Locks the file until this process ends, and writes the process id into it. Returns false if another holds it.
+    static func lockForThisProcess(_ path: String) throws(CoterieError) -> Bool {
+        let lock: Int32 = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0o600)
+        guard lock >= 0 else { throw CoterieError(.failed, "cannot open \(path): \(errnoMessage())") }
+        guard flock(lock, LOCK_EX | LOCK_NB) == 0 else { return false }
+        ftruncate(lock, 0)
+        _ = writeAll(lock, "\(getpid())".utf8)
+        return true
+    }
+
+    /// The lock is tested last, because the test holds it for a moment, which could turn away a process that is starting.
+    static func holder(of path: String, running command: String) -> Int32? {
+        guard let pid = textFile(path).flatMap({ Int32($0) }), NodeProcess.arguments(of: pid).first == command else {
+            return nil
+        }
+        let lock: Int32 = open(path, O_RDONLY | O_CLOEXEC)
         defer { close(lock) }
         return lock >= 0 && flock(lock, LOCK_SH | LOCK_NB) != 0 ? pid : nil
     }
@@ -92,8 +115,11 @@ struct HostedNode {
     // MARK: - Addresses
 
     /// Chooses the node's address. Keeps its earlier host and port where possible; other users' nodes may have taken
-    /// the port. `chosen` is the result of an ``AddressTrial``.
-    func address(seeds: [SocketAddress], chosen: SocketAddress.Host? = nil) throws -> SocketAddress {
+    /// the port. `chosen` is the result of an ``AddressTrial``. Other nodes have the addresses in `taken`, as containers
+    /// on different machines may.
+    func address(seeds: [SocketAddress], chosen: SocketAddress.Host? = nil, taken: [String] = []) throws
+        -> SocketAddress
+    {
         let setup: HostSetup = try setup()
         let earlier: SocketAddress? = setup.storedAddresses?.bind
         if setup.isRunning, let earlier { return earlier }
@@ -105,7 +131,8 @@ struct HostedNode {
             NodeAddresses.defaultPort + UInt16($0 * HostedNode.portStep)
         }
         let port: UInt16? = ((earlier.map { [$0.port] } ?? []) + usual).first { port in
-            port < .max && PortProbe.isFree(port, type: PortProbe.datagram, everywhere: true)
+            port < .max && !taken.contains(SocketAddress(host: host, port: port).description)
+                && PortProbe.isFree(port, type: PortProbe.datagram, everywhere: true)
                 && [port, port + 1].allSatisfy { PortProbe.isFree($0, type: PortProbe.stream, everywhere: true) }
         }
         guard let port else { throw CoterieError(.failed, "no port from \(NodeAddresses.defaultPort) on is free") }
@@ -114,17 +141,34 @@ struct HostedNode {
 
     /// The address at which ssh has reached this host, if other hosts can use it too.
     private static var addressOfConnection: SocketAddress.Host? {
-        // SSH_CONNECTION is CLIENT-ADDRESS CLIENT-PORT SERVER-ADDRESS SERVER-PORT.
-        let server: Substring? = environment("SSH_CONNECTION")?.split(separator: " ").dropFirst(2).first
-        return InterfaceAddress.all().first { $0.text[...] == server }?.host
+        InterfaceAddress.all().first { $0.text[...] == server.first }?.host
     }
 
-    func configure(name: String, cluster: String, seeds: [String], chosen: SocketAddress.Host?, isWorker: Bool) throws {
+    /// The address and port of sshd. SSH_CONNECTION has those of the client first.
+    private static var server: ArraySlice<Substring> {
+        (environment("SSH_CONNECTION") ?? "").split(separator: " ").dropFirst(2)
+    }
+
+    /// Where other hosts may reach the sshd of this session, most likely first.
+    var sshEndpoints: [TunnelHost.Endpoint] {
+        guard let port = HostedNode.server.dropFirst().first.flatMap({ Int64($0) }) else { return [] }
+        let likely: [SocketAddress.Host?] = [(try? address(seeds: []))?.host, HostedNode.addressOfConnection]
+        var seen: Set<SocketAddress.Host> = []
+        let others: [SocketAddress.Host] = InterfaceAddress.all().map(\.host).filter { !$0.isIPv6 }
+        return (likely.compactMap { $0 } + others).filter { seen.insert($0).inserted }.prefix(3).map {
+            TunnelHost.Endpoint(host: SocketAddress(host: $0, port: 0).hostText, port: port)
+        }
+    }
+
+    func configure(
+        name: String, cluster: String, seeds: [String], chosen: SocketAddress.Host?, taken: [String], isWorker: Bool
+    ) throws {
         guard (data + "/agent.sock").utf8.count <= HostedNode.socketPathLimit else {
             throw CoterieError(
                 .badInput, "\(data) is too long for the node's socket", hint: "choose a shorter --data or --name")
         }
-        let bind: SocketAddress = try address(seeds: seeds.compactMap { SocketAddress(text: $0) }, chosen: chosen)
+        let bind: SocketAddress = try address(
+            seeds: seeds.compactMap { SocketAddress(text: $0) }, chosen: chosen, taken: taken)
         let console = SocketAddress(host: bind.host, port: bind.port + 1)
         let setup: HostSetup = try setup(["--name", name, "--http", console.description])
         var seen: Set<String> = [bind.description]
@@ -144,10 +188,7 @@ struct HostedNode {
         for name in directoryEntries(directory + "/programs") where !own.contains("/programs/\(name)/") {
             removeTree(directory + "/programs/" + name)
         }
-        unlink(program)
-        guard symlink(own, program) == 0 else {
-            throw CoterieError(.failed, "cannot make the link \(program): \(errnoMessage())")
-        }
+        try linkProgram()
         let variables: [String] = ChildProcess.currentEnvironment.filter {
             !$0.hasPrefix("COTERIE_") && !$0.hasPrefix("SSH_")
         }
@@ -177,6 +218,15 @@ struct HostedNode {
         throw CoterieError(.failed, "its agent \(what): \(lastLogLine(log))")
     }
 
+    func linkProgram() throws(CoterieError) {
+        let own: String = AgentOptions.Programs.ownProgram
+        guard realPath(program) != own else { return }
+        unlink(program)
+        guard symlink(own, program) == 0 else {
+            throw CoterieError(.failed, "cannot make the link \(program): \(errnoMessage())")
+        }
+    }
+
     func openLog() throws(CoterieError) -> Int32 {
         let output: Int32 = open(log, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0o600)
         guard output >= 0 else { throw CoterieError(.failed, "cannot write \(log): \(errnoMessage())") }
@@ -196,6 +246,7 @@ struct HostedNode {
             while self.keeper != nil, loop.now < deadline { await loop.sleep(.milliseconds(20)) }
         }
         if let keeper { throw CoterieError(.failed, "the process \(keeper) cannot be stopped") }
+        await tunnels.awaitEnd(loop: loop)
         return agent != nil
     }
 

@@ -58,6 +58,12 @@ package struct HostsDown {
         if deleting, case let places = survey.leftBehind, !places.isEmpty {
             writeWarning("removed hosts may still have data in \(places.joined(separator: ", ")) (delete it there)")
         }
+        for host in survey.hosts where deleting && !survey.isOurs(host) {
+            guard let id = host.entry?.tunnel?.id else { continue }
+            let when: String = host.failure == nil ? "its directory is gone" : "it was not reached"
+            writeWarning(
+                "\(host.name) may keep the cluster's key, because \(when) (\(HostedTunnels.advice(onLineOf: id)))")
+        }
         let isRecorded: Bool = survey.cluster.isRecorded
         if isRecorded, deleting, left.isEmpty {
             try record.remove()

@@ -1,5 +1,6 @@
 // `coterie remove`, with a further step for a cluster of `coterie up --hosts`: a removed node no longer starts with its
 // host. The ``HostKeeper`` of a running node sees to that. For a node that is down, it is done through ssh.
+// So it is with `--through-ssh`, where the user must learn whether the node's line has left `authorized_keys`.
 import ArgumentParser
 import Client
 import ClusterCommands
@@ -26,19 +27,24 @@ package struct HostsRemoveCommand: ParsableCommand {
             }
         }
         try removal.run()
-        guard !wasAlive.value.isSet else { return }
+        guard !wasAlive.value.isSet || entry.tunnel != nil else { return }
         try Invocation.withClientAndLoop { client, loop in
             // The name may have meant an earlier node of that host.
             let answer: JSONValue? = try? await client.admin(["verb": .string(ReplicatedHostList.verb)])
             guard answer?.texts("retired").contains(id) == true else { return }
             do throws(CoterieError) {
-                if let note = try await record.ask(entry, Request.Stop(), loop: loop)?.note {
+                if let note = try await record.ask(entry, Request.Stop(isRemoved: true), loop: loop)?.note {
                     writeWarning("\(entry.host.destination): \(note)")
                 }
             } catch {
                 writeError(
                     "coterie: \(entry.host.destination): \(error.message); "
                         + "if it returns, its node ends for good as soon as it meets the cluster")
+                if let tunnel = entry.tunnel {
+                    writeWarning(
+                        "\(entry.host.destination) may keep the cluster's key until then (\(HostedTunnels.advice(onLineOf: tunnel.id)))"
+                    )
+                }
             }
         }
     }

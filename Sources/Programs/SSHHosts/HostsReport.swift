@@ -11,6 +11,16 @@ struct HostsReport {
     let login: SavedLogin
     let hasLoginEnvironment: Bool
     let isLikeSSH: Bool
+    let isThroughSSH: Bool
+
+    private var tunnelText: String {
+        guard isThroughSSH else { return "" }
+        let admitting: [ClusterHost] = hosts.sound.filter { $0.tunnel?.obstacle.isEmpty == true }
+        return "Nodes use ssh where they cannot connect directly."
+            + (admitting.isEmpty
+                ? "\n"
+                : " For that, ~/.ssh/authorized_keys on \(admitting.names) has a key of the cluster, which reaches only the node's port.\n")
+    }
 
     private var environmentText: String {
         guard isLikeSSH else {
@@ -58,7 +68,7 @@ struct HostsReport {
         let document: JSONValue = [
             "cluster": "ready", "name": .string(login.name), "leader": status["leader"] ?? .null,
             "hosts": .array(items), "login": login.document(isCurrent: true), "loginEnv": .bool(hasLoginEnvironment),
-            "likeSsh": .bool(isLikeSSH),
+            "likeSsh": .bool(isLikeSSH), "throughSsh": .bool(isThroughSSH),
         ]
         Invocation.show(document) { _ in
             var table = Table("HOST", "STATE", "ADDRESS", "DATA", "AUTOSTART", "")
@@ -73,7 +83,7 @@ struct HostsReport {
                 The cluster \(login.name) runs on \(count) host\(count == 1 ? "" : "s"), and \(StatusCommand.tolerance(status)).
 
                 \(table.text())
-                \(autostartText)\(environmentText)Commands and Python reach it from here.
+                \(autostartText)\(tunnelText)\(environmentText)Commands and Python reach it from here.
                 \(isAttached ? "Ctrl-C stops it." : "Stop it with: coterie down \(login.name)")
 
                 """

@@ -28,8 +28,11 @@ extension HostsSurvey {
         case .found: found()
         case .stop, .stopAndForget:
             if list[host.id] != nil { _ = try? await host.link.ask(Request.StoreList(list: list)) }
-            try await stop(host)
-        case .delete: try await stop(host, deletes: true)
+            try await stop(host, isRemoved: action == .stopAndForget)
+        case .delete:
+            // The list has the removed nodes, whose lines a shared home may still have.
+            if host.identity?.hasTunnels == true { _ = try? await host.link.ask(Request.StoreList(list: list)) }
+            try await stop(host, deletes: true)
         case .restart:
             writeError("coterie: \(host.name) has a new address, so its node starts again")
             try await stop(host)
@@ -44,6 +47,7 @@ extension HostsSurvey {
             writeError("coterie: \(host.name) \(why), and joins as a new node; its old state is in \(previous)")
             host.state.failure = nil
             host.state.node = nil
+            host.tunnel = nil
             host.state.identity = try await host.link.ask(Request.Identify())
         case .recover:
             for damage in try await host.link.ask(Request.Recover()).damage {
@@ -52,9 +56,9 @@ extension HostsSurvey {
         }
     }
 
-    private func stop(_ host: ClusterHost, deletes: Bool = false) async throws(CoterieError) {
+    private func stop(_ host: ClusterHost, deletes: Bool = false, isRemoved: Bool = false) async throws(CoterieError) {
         let answer: StopAnswer = try await host.link.ask(
-            Request.Stop(deletes: deletes, work: host.work), extra: host.work.wait)
+            Request.Stop(deletes: deletes, isRemoved: isRemoved, work: host.work), extra: host.work.wait)
         if let note = answer.note { writeWarning("\(host.name): \(note)") }
         host.wasStopped = answer.wasRunning
     }

@@ -184,6 +184,7 @@ final class HostsSurvey {
         entry.id = id
         entry.flags = flags
         entry.startsAtBoot = startsAtBoot
+        entry.tunnel = host.tunnel ?? list[id]?.tunnel
         entry.path = list.hasLoginEnvironment || list.isLikeSSH ? host.facts?.path : nil
         cluster.list.update(entry)
         host.state.entry = list[id]
@@ -196,6 +197,7 @@ final class HostsSurvey {
         cluster.record.entries = kept.compactMap { host in
             guard var entry = host.entry else { return nil }
             entry.host = host.host
+            entry.tunnel = entry.tunnel?.withoutKey
             entry.isLearned = !isOurs(host) && host.node == nil && host.hint?.isLearned != false
             return entry
         }

@@ -21,11 +21,12 @@ package final class HostsUp {
         /// Nil keeps these settings as they are.
         var loginEnvironment: Bool?
         var isLikeSSH: Bool?
+        var isThroughSSH: Bool?
         var detach: Bool
 
         package init(
             name: String, hosts: [SSHHost], workers: [SSHHost], lost: [SSHHost], data: String?, flags: AgentFlags,
-            autostart: Bool?, loginEnvironment: Bool?, isLikeSSH: Bool?, detach: Bool
+            autostart: Bool?, loginEnvironment: Bool?, isLikeSSH: Bool?, isThroughSSH: Bool?, detach: Bool
         ) {
             self.name = name
             self.hosts = hosts
@@ -36,6 +37,7 @@ package final class HostsUp {
             self.autostart = autostart
             self.loginEnvironment = loginEnvironment
             self.isLikeSSH = isLikeSSH
+            self.isThroughSSH = isThroughSSH
             self.detach = detach
         }
 
@@ -50,6 +52,10 @@ package final class HostsUp {
     private let loop: EventLoop
     private let survey: HostsSurvey
     private var isFounding: Bool = false
+    /// Nil unless the cluster has `--through-ssh`, or gets it.
+    private var tunnels: HostsTunnels?
+    /// Why `--unset through-ssh` was not carried out.
+    private var needOfTunnels: CoterieError?
 
     private init(_ wish: Wish, record: HostsRecord, loop: EventLoop) {
         self.wish = wish
@@ -95,13 +101,14 @@ package final class HostsUp {
         let staysAttached: Bool = !wish.detach && !hosts.contains { $0.wasRunning || $0.wasStopped }
         HostsReport(
             hosts: hosts, status: outcome.status, login: outcome.login, hasLoginEnvironment: hasLoginEnvironment,
-            isLikeSSH: isLikeSSH
+            isLikeSSH: isLikeSSH, isThroughSSH: tunnels != nil
         ).show(isAttached: staysAttached)
         warnOfOverride(of: record.name)
         if staysAttached {
             try await untilSignalled()
             return try await HostsDown(record, loop: loop).stopAndShow(deleting: false)
         }
+        if let needOfTunnels { throw needOfTunnels }
         guard failed.isEmpty else {
             throw CoterieError(
                 .failed, "the cluster runs, but not on \(failed.names)",
@@ -123,6 +130,13 @@ package final class HostsUp {
         isFounding = !steps.hosts(.found).isEmpty
         if isFounding { announceFounding() }
         await carryOut(steps)
+        let hadTunnels: Bool =
+            survey.list.entries.contains { !$0.isRemoved && $0.tunnel != nil }
+            && hosts.contains { $0.identity?.hasTunnels == true }
+        if hadTunnels || wish.isThroughSSH == true { tunnels = HostsTunnels(name: loginName, loop: loop) }
+        try await tunnels?.open(
+            between: sound.filter { !$0.hasNode || !survey.cluster.isRemoved($0.state, status: nil) })
+        if isFounding, sound.count < hosts.count { throw undone }
         let first: [ClusterHost] = steps.hosts(.found, .start, .restart)
         await start(first, token: nil, addresses: await chooseAddresses(first))
         guard let contact = first.sound.first?.link else {
@@ -132,17 +146,22 @@ package final class HostsUp {
                 first.filter { $0.node != nil && !survey.cluster.isRemoved($0.state, status: nil) }, login: nil)
             throw CoterieError(.noLeader, "the cluster \(record.cluster) has no leader", hint: record.leaderAdvice)
         }
+        var members: [MemberState] = []
         if !isFounding {
             let identity: NodeIdentity = try await contact.ask(Request.Identify())
             survey.cluster.learn(identity)
             let status: AgentStatus = try await contact.ask(Request.Status())
-            await carryOut(survey.steps(survey.plan.join(status: status, members: identity.live?.members ?? [])))
+            members = identity.live?.members ?? []
+            await carryOut(survey.steps(survey.plan.join(status: status, members: members)))
+            try await tunnels?.open(between: sound)
         }
         let added: [ClusterHost] = sound.filter { $0.node == nil }
         if !added.isEmpty {
-            await start(added, token: try await contact.ask(Request.JoinToken(seconds: HostsUp.tokenSeconds)).token)
+            let token: String = try await contact.ask(Request.JoinToken(seconds: HostsUp.tokenSeconds)).token
+            await start(added, token: token, taken: members.filter { $0.state != "left" }.map(\.address))
         }
         await checkReach()
+        if wish.isThroughSSH == false { await giveUpTunnels() }
         if isFounding, sound.count < hosts.count { throw undone }
         for node in added.filter({ $0.failure != nil }).compactMap(\.node) {
             _ = try? await contact.ask(Request.Remove(node: node.id))
@@ -249,17 +268,24 @@ package final class HostsUp {
     }
 
     /// Starts the agents that do not run, and waits until all of these hosts are members.
-    private func start(_ group: [ClusterHost], token: String?, addresses: [String: String] = [:]) async {
+    private func start(_ group: [ClusterHost], token: String?, addresses: [String: String] = [:], taken: [String] = [])
+        async
+    {
         let seeds: [String] = sound.compactMap { addresses[$0.name] ?? $0.address }
         let stopped: [ClusterHost] = group.sound.filter { !$0.wasRunning }
         if !stopped.isEmpty { writeError("coterie: starting \(stopped.names)") }
-        await stopped.each(on: loop) { [self] host throws(CoterieError) in
+        let startOne: (ClusterHost) async throws(CoterieError) -> Void = { [self] host throws(CoterieError) in
+            // Hosts that do not reach each other may have the same address, and must then differ in their ports.
+            let others: [String] = tunnels == nil || host.hasNode ? [] : taken + sound.compactMap(\.node?.address)
             let order = Request.Start(
                 name: host.entry?.node ?? host.host.nodeName, cluster: record.cluster, mark: survey.list.mark,
                 isWorker: host.isWorker,
                 flags: flags(of: host), seeds: isFounding ? [] : seeds, token: token, isFounding: isFounding,
-                address: addresses[host.name], isLikeSSH: isLikeSSH)
+                address: addresses[host.name], taken: others, isLikeSSH: isLikeSSH)
             host.state.node = try await host.link.ask(order).node
+        }
+        for batch in tunnels != nil && token != nil ? stopped.map({ [$0] }) : [stopped] {
+            await batch.each(on: loop, startOne)
         }
         await group.sound.each(on: loop) { host throws(CoterieError) in
             host.state.node = try await host.link.ask(Request.AwaitMembership()).node
@@ -270,17 +296,43 @@ package final class HostsUp {
     /// the failure is attributed to the new node.
     private func checkReach() async {
         let members: [ClusterHost] = sound
-        let probe = Request.Probe(addresses: members.compactMap(\.address))
-        let hint: String = "open that port between the hosts, for TCP and UDP"
-        await members.each(on: loop) { host throws(CoterieError) in
+        let probe = Request.Probe(addresses: members.compactMap(\.address), usesTunnels: tunnels != nil)
+        let hint: String = HostsTunnels.portHint
+        await members.each(on: loop) { [tunnels] host throws(CoterieError) in
             let silent: [String] = try await host.link.ask(probe).silent
             for peer in members where silent.contains(peer.address ?? "") {
                 let place: String = peer.address ?? ""
                 guard !peer.hasNode, host.hasNode else {
-                    throw CoterieError(.unavailable, "it cannot reach \(peer.name) at \(place)", hint: hint)
+                    throw tunnels?.unconnected(host, peer)
+                        ?? CoterieError(.unavailable, "it cannot reach \(peer.name) at \(place)", hint: hint)
                 }
-                peer.state.failure = CoterieError(.unavailable, "\(host.name) cannot reach it at \(place)", hint: hint)
+                peer.state.failure =
+                    tunnels?.unconnected(peer, host)
+                    ?? CoterieError(.unavailable, "\(host.name) cannot reach it at \(place)", hint: hint)
             }
+        }
+    }
+
+    /// Carries out `--unset through-ssh`, unless that would cut a node off.
+    private func giveUpTunnels() async {
+        let probe = Request.Probe(addresses: sound.compactMap(\.address))
+        for host in sound where tunnels != nil {
+            guard let place = ((try? await host.link.ask(probe).silent) ?? probe.addresses).first else { continue }
+            needOfTunnels = CoterieError(
+                .conflict, "--through-ssh stays, because \(host.name) cannot reach \(place) without it",
+                hint: "first open that port between the hosts, for TCP and UDP")
+            return
+        }
+        tunnels = nil
+        for host in hosts { host.tunnel = nil }
+        for var entry in survey.list.entries where !entry.isRemoved && entry.tunnel != nil {
+            if let id = entry.tunnel?.id, !sound.contains(where: { $0.id == entry.id }) {
+                writeWarning(
+                    "\(entry.host.destination) keeps the cluster's key until up reaches it (or \(HostedTunnels.advice(onLineOf: id)))"
+                )
+            }
+            entry.tunnel = nil
+            survey.cluster.list.update(entry)
         }
     }
 
@@ -301,13 +353,15 @@ package final class HostsUp {
         }
         if hasChangedLogin { setAside(allBut: present) }
         try survey.saveRecord(of: hosts, name: loginName)
-        await present.each(on: loop) { [survey, isLikeSSH] host throws(CoterieError) in
+        await present.each(on: loop) { [survey, isLikeSSH, tunnels] host throws(CoterieError) in
             let answer: KeepAnswer = try await host.link.ask(
                 Request.Keep(
                     name: survey.record.shownName, list: survey.list, login: login,
-                    startsAtBoot: host.entry?.startsAtBoot == true, isLikeSSH: isLikeSSH))
+                    startsAtBoot: host.entry?.startsAtBoot == true, hasTunnels: tunnels != nil, isLikeSSH: isLikeSSH))
             host.autostart = answer.autostart
-            for case let note? in [answer.note, answer.exposure] { writeWarning("\(host.name): \(note)") }
+            for case let note? in [answer.note, answer.exposure, answer.keyNote] {
+                writeWarning("\(host.name): \(note)")
+            }
         }
     }
 

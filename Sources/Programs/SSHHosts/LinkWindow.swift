@@ -5,14 +5,17 @@ import Model
 
 struct LinkWindow {
     private static let limits: ClosedRange<Int> = 16 << 10...32 << 20
-    /// How long data may wait in queues.
-    private static let target: TimeSpan = .milliseconds(150)
+    static let usualTarget: TimeSpan = .milliseconds(150)
 
+    /// How long data may wait in queues.
+    private let target: TimeSpan
     private(set) var size: Int = 64 << 10
     private var unconfirmed: Int = 0
     private var frames: FIFO<(bytes: Int, sentAt: MonotonicTime, isAlone: Bool)> = FIFO()
     /// The delay without queues, plus the unknown difference between the two clocks.
     private var baseDelay: TimeSpan = .zero
+
+    init(target: TimeSpan = LinkWindow.usualTarget) { self.target = target }
 
     var hasRoom: Bool { unconfirmed < size }
 
@@ -33,7 +36,7 @@ struct LinkWindow {
             let delay: TimeSpan = arrival - frame.sentAt
             // A delay that our own data cannot explain comes from other traffic, another route or a drifting clock.
             baseDelay = frame.isAlone || size == LinkWindow.limits.lowerBound ? delay : min(baseDelay, delay)
-            if delay - baseDelay > LinkWindow.target {
+            if delay - baseDelay > target {
                 size = max(size - (frame.bytes + 1) / 2, LinkWindow.limits.lowerBound)
             } else if isUsed {
                 size = min(size + frame.bytes / 2, LinkWindow.limits.upperBound)

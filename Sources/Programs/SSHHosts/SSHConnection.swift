@@ -52,8 +52,9 @@ final class SSHConnection {
 
     /// Whether the host, or a jump host, has refused the user, or ssh has refused its host key.
     var wasRefused: Bool {
-        complains(of: ["Permission denied", "Too many authentication failures", "Host key verification failed"])
+        hasWrongHostKey || complains(of: ["Permission denied", "Too many authentication failures"])
     }
+    var hasWrongHostKey: Bool { complains(of: ["Host key verification failed"]) }
 
     /// Whether sshd has closed the connection before the authentication, as it does beyond `MaxStartups`.
     private var wasDropped: Bool {
@@ -163,8 +164,17 @@ final class SSHConnection {
         if settings.hasProxy, let variables = SSHGuest.environment(usesMasters: mode.usesMasters) {
             options.environment = variables
         }
-        options.input = .pipe
         options.newProcessGroup = !mode.isInForeground
+        try start(options)
+        // The first line that the script prints marks the end of the login.
+        let say: String = #"say() { printf '\n\#(HostBootstrap.prefix)%s\n' "$*"; }; say hello; "#
+        process?.input?.write((say + script + "\n").utf8)
+    }
+
+    /// Runs ssh once, as given.
+    func start(_ given: ChildProcess.Options) throws(CoterieError) {
+        var options: ChildProcess.Options = given
+        options.input = .pipe
         options.parentDeathSignal = SIGTERM
         status = nil
         output = []
@@ -177,9 +187,6 @@ final class SSHConnection {
         process?.input?.onDrain = { [weak self] in self?.changed.signal() }
         process?.output?.resumeReading()
         process?.error?.resumeReading()
-        // The first line that the script prints marks the end of the login.
-        let say: String = #"say() { printf '\n\#(HostBootstrap.prefix)%s\n' "$*"; }; say hello; "#
-        process?.input?.write((say + script + "\n").utf8)
     }
 
     /// Whether ssh has been stopped since the last call.

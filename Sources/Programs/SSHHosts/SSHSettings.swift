@@ -25,7 +25,7 @@ struct SSHSettings {
         }
     }
 
-    private static func values(of destination: String, loop: EventLoop) async -> [Substring: Substring] {
+    static func values(of destination: String, loop: EventLoop) async -> [Substring: Substring] {
         let options = ChildProcess.Options(capturing: "ssh", ["-G", "-T", "--", destination])
         let outcome: ProgramOutcome = await ProgramRun.outcome(of: options, timeout: .seconds(10), loop: loop)
         let pairs: [[Substring]] = outcome.outputText.split(separator: "\n").map {

@@ -1,6 +1,6 @@
 // Carries many streams over the standard input and output of one ssh session, so that neither port forwarding nor
 // further sessions are needed. Each stream has its own window, so a slow reader holds up no other stream. The streams take
-// turns within a ``LinkWindow``, so a transfer on a slow link does not either.
+// turns within a ``LinkWindow``, so a transfer on a slow link does not either. A ``TunnelLink`` brings its own sessions.
 // Confined to the event loop.
 import EventLoop
 import Glibc
@@ -41,17 +41,20 @@ final class StreamMultiplexer {
 
     private static let windowBytes: Int = 1 << 20
     private static let lingerTime: TimeSpan = .seconds(5)
+    private static let channelLimit: Int = 20_000
 
     /// Receives the address of a stream that the other end wants, and answers with the stream or an errno value.
     var onOpen: ((String, @escaping (Result<ByteStream, UVError>) -> Void) -> Void)?
     /// The connection has ended or fallen silent. The owner is expected to end the process.
     var onLoss: (() -> Void)?
-    private let output: ByteStream
+    private let write: ([UInt8]) -> Void
+    private let queueDelay: TimeSpan
     private let loop: EventLoop
     private var decoder: FrameDecoder = FrameDecoder()
     private var channels: [UInt32: Channel] = [:]
     private var opening: [UInt32: (stream: ByteStream, then: (UInt8) -> Void)] = [:]
-    private var lastChannel: UInt32 = 0
+    private var lastChannel: UInt32
+    private var isClosed: Bool = false
     private var silentSeconds: Int = 0
     /// Nil until the other end has shown that it confirms data.
     private var link: LinkWindow?
@@ -62,17 +65,24 @@ final class StreamMultiplexer {
 
     var isIdle: Bool { channels.isEmpty && opening.isEmpty }
 
-    /// `pending` was already read from `input`. The other end counts as lost after `silenceLimit` seconds of silence.
-    init(input: ByteStream, pending: [UInt8] = [], output: ByteStream, silenceLimit: Int, loop: EventLoop) {
-        self.output = output
+    /// If both ends open streams, one must have odd numbers. `write` receives one whole frame at a time.
+    init(hasOddNumbers: Bool, queueDelay: TimeSpan, loop: EventLoop, write: @escaping ([UInt8]) -> Void) {
+        self.write = write
+        self.queueDelay = queueDelay
         self.loop = loop
+        lastChannel = hasOddNumbers ? 1 : 0
+        confirm(0)
+    }
+
+    /// `pending` was already read from `input`. The other end counts as lost after `silenceLimit` seconds of silence.
+    convenience init(input: ByteStream, pending: [UInt8] = [], output: ByteStream, silenceLimit: Int, loop: EventLoop) {
+        self.init(hasOddNumbers: false, queueDelay: LinkWindow.usualTarget, loop: loop) { output.write($0) }
         decoder.feed(pending)
         input.onBytes = { [self] in received($0) }
         input.onEnd = { [self] in onLoss?() }
         input.onClose = { [self] _ in onLoss?() }
         output.onClose = { [self] _ in onLoss?() }
         input.resumeReading()
-        confirm(0)
         // Count ticks instead of reading the clock, so that a pause of this process is not blamed on the other end.
         LoopTimer(loop: loop).start(every: .seconds(1)) { [self] in
             silentSeconds += 1
@@ -83,9 +93,24 @@ final class StreamMultiplexer {
     /// Asks the other end to connect to `address`. If `then` receives 0, `stream` is joined to that connection
     /// afterwards. Otherwise it receives an errno value, and the caller keeps the stream.
     func open(_ address: String, for stream: ByteStream, then: @escaping (UInt8) -> Void) {
-        lastChannel &+= 1
+        repeat { lastChannel &+= 2 } while channels[lastChannel] != nil
         opening[lastChannel] = (stream, then)
         send(.open, lastChannel, Array(address.utf8))
+    }
+
+    /// Breaks all streams, at both ends. New ones can be opened afterwards.
+    func resetStreams() {
+        for (id, channel) in exchange(&channels, with: [:]) {
+            StreamMultiplexer.closeGently(channel.stream, loop: loop)
+            send(.reset, id)
+        }
+        for request in exchange(&opening, with: [:]).values { request.then(UInt8(EHOSTUNREACH)) }
+    }
+
+    func close() {
+        isClosed = true
+        (onOpen, onLoss) = (nil, nil)
+        resetStreams()
     }
 
     /// Closes a stream after its reader has had time for the last bytes.
@@ -100,13 +125,18 @@ final class StreamMultiplexer {
     }
 
     private func send(_ kind: Kind, _ id: UInt32, _ payload: [UInt8] = []) {
-        output.write(Frame(kind: kind.rawValue, channel: id, payload: payload).encoded)
+        if !isClosed { write(Frame(kind: kind.rawValue, channel: id, payload: payload).encoded) }
     }
 
     private func received(_ bytes: UnsafeRawBufferPointer) {
         silentSeconds = 0
         decoder.feed(raw: bytes)
         do { while let frame = try decoder.next() { try handle(frame) } } catch { onLoss?() }
+        confirmArrivals()
+    }
+
+    /// To be called after each batch of frames.
+    func confirmArrivals() {
         guard let count = arrived, count > 0 else { return }
         arrived = 0
         confirm(count)
@@ -143,11 +173,12 @@ final class StreamMultiplexer {
         }
     }
 
-    private func handle(_ frame: Frame) throws(WireError) {
+    func handle(_ frame: Frame) throws(WireError) {
         let id: UInt32 = frame.channel
         var reader = ByteReader(frame.payload)
         switch Kind(rawValue: frame.kind) {
         case .open:
+            guard channels.count < StreamMultiplexer.channelLimit else { return send(.opened, id, [UInt8(EMFILE)]) }
             onOpen?(String(decoding: frame.payload, as: UTF8.self)) { [self] result in
                 switch result {
                 case .success(let stream):
@@ -158,7 +189,7 @@ final class StreamMultiplexer {
             }
         case .opened:
             let code: UInt8 = try reader.u8()
-            guard let request = opening.removeValue(forKey: id) else { return }
+            guard let request = opening.removeValue(forKey: id) else { return send(.reset, id) }
             request.then(code)
             if code == 0 { attach(request.stream, as: id) }
         case .data:
@@ -166,13 +197,18 @@ final class StreamMultiplexer {
             guard let channel = channels[id] else { return }
             channel.owed += frame.payload.count
             channel.stream.write(frame.payload)
+            // A sender exceeds its window by one read at most.
+            if channel.stream.queuedBytes > 8 * StreamMultiplexer.windowBytes {
+                channels.removeValue(forKey: id)?.stream.close()
+                return send(.reset, id)
+            }
             returnCredit(id)
         case .credit:
             channels[id]?.window += Int(try reader.u32())
             channels[id].map(throttle)
         case .confirmed:
             if link == nil {
-                link = LinkWindow()
+                link = LinkWindow(target: queueDelay)
                 send(.paced, 0)
             }
             link?.confirmed(Int(try reader.u32()), at: MonotonicTime.zero + TimeSpan(nanoseconds: try reader.i64()))
@@ -188,7 +224,10 @@ final class StreamMultiplexer {
     }
 
     private func attach(_ stream: ByteStream, as id: UInt32) {
-        guard !stream.isClosed else { return send(.reset, id) }
+        guard !stream.isClosed, !isClosed else {
+            stream.close()
+            return send(.reset, id)
+        }
         let channel = Channel(stream)
         channels[id] = channel
         stream.onBytes = { [self] bytes in

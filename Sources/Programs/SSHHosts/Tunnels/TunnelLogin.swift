@@ -1,0 +1,87 @@
+// One login of this host to another, with that host's key from the cluster. It uses nothing of the user's ssh: no
+// configuration, key, agent or `known_hosts`. Confined to the event loop.
+import CommandKit
+import EventLoop
+import Glibc
+import Model
+import Transport
+
+final class TunnelLogin {
+    private static let options: [String] = [
+        "BatchMode=yes", "ConnectTimeout=5", "IdentitiesOnly=yes", "IdentityAgent=none",
+        "PreferredAuthentications=publickey", "StrictHostKeyChecking=yes", "GlobalKnownHostsFile=/dev/null",
+        "CheckHostIP=no", "UpdateHostKeys=no", "LogLevel=ERROR", "ServerAliveInterval=3",
+        // With AES instructions, the default cipher takes several times as much CPU time.
+        "Ciphers=aes128-gcm@openssh.com,aes256-gcm@openssh.com,chacha20-poly1305@openssh.com,aes128-ctr,aes256-ctr",
+    ]
+
+    private let host: TunnelHost
+    private let endpoint: TunnelHost.Endpoint
+    private let directory: String
+    private let loop: EventLoop
+    private var ssh: SSHConnection?
+    private var isCancelled: Bool = false
+
+    init(to host: TunnelHost, at endpoint: TunnelHost.Endpoint, data: String, loop: EventLoop) {
+        self.host = host
+        self.endpoint = endpoint
+        directory = NodeTunnels.directory(in: data)
+        self.loop = loop
+    }
+
+    func cancel() {
+        isCancelled = true
+        ssh?.cancel()
+    }
+
+    func open() async -> Result<TunnelSession, TunnelPlan.Failure> {
+        do throws(CoterieError) { return .success(try await session()) } catch {
+            ssh?.cancel()
+            ssh?.closePipes()
+            let kind: TunnelPlan.Failure.Kind =
+                ssh?.hasWrongHostKey == true ? .wrongHostKey : ssh?.wasRefused == true ? .denied : .other
+            let reason: String =
+                kind == .wrongHostKey
+                ? "Host key verification failed at \(endpoint.host) port \(endpoint.port)" : error.message
+            return .failure(TunnelPlan.Failure(kind: kind, reason: String(reason.prefix(300))))
+        }
+    }
+
+    private func session() async throws(CoterieError) -> TunnelSession {
+        let files: [(name: String, text: String)] = [
+            ("\(host.id).key", host.key), ("\(host.id).known", host.hostKeys.map { $0 + "\n" }.joined()),
+        ]
+        let failure: CoterieError? = await loop.blocking { [directory] in
+            for (name, text) in files {
+                let path: String = directory + "/" + name
+                guard (try? readFile(path, limit: 1 << 20)) != Array(text.utf8) else { continue }
+                do throws(CoterieError) { try writeFileDurably(path, Array(text.utf8), mode: 0o600) } catch {
+                    return error
+                }
+            }
+            return nil
+        }
+        if let failure { throw failure }
+        let own: [String] = ["UserKnownHostsFile=\(files[1].name)", "HostKeyAlias=\(host.alias)"]
+        let arguments: [String] =
+            ["-F", "/dev/null", "-T", "-a", "-x", "-i", files[0].name, "-l", host.user, "-p", "\(endpoint.port)"]
+            + (TunnelLogin.options + own).flatMap { ["-o", $0] }
+        // The key's line decides what runs. An sshd that ignores it runs this instead.
+        var options = ChildProcess.Options(capturing: "ssh", arguments + ["--", endpoint.host, "false"])
+        options.directory = directory
+        options.newProcessGroup = true
+        guard !isCancelled else { throw CoterieError(.interrupted, "the login was cancelled") }
+        let connection = SSHConnection(try SSHHost(endpoint.host), loop: loop)
+        ssh = connection
+        try connection.start(options)
+        let said: Substring = try await connection.line(within: TunnelCommand.nodeWait + .seconds(20))
+        guard said == "ready", let input = connection.process?.output, let output = connection.process?.input else {
+            throw CoterieError(.unavailable, String(said.trimmingPrefix("fails ")))
+        }
+        guard !isCancelled, !input.isClosed else { throw CoterieError(.unavailable, "the session has ended at once") }
+        return TunnelSession(input: input, output: output, isOutgoing: true) {
+            connection.cancel()
+            connection.closePipes()
+        }
+    }
+}

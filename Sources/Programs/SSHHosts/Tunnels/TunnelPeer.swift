@@ -1,0 +1,138 @@
+// Carries out the ``TunnelPlan`` for one other host: probes, logins, and the socket that leads into its ``TunnelLink``.
+// Confined to the event loop.
+import Client
+import CommandKit
+import EventLoop
+import Glibc
+import Model
+import NodeCore
+import NodeFiles
+import Security
+import Transport
+import Wire
+
+final class TunnelPeer {
+    private static let probeTimeout: TimeSpan = .seconds(2)
+
+    let link: TunnelLink
+    /// Nil for a host that has logged in here, and is not in this host's list: a new one, or a removed one.
+    var listing: TunnelListing?
+    private(set) var plan: TunnelPlan = TunnelPlan()
+    private(set) var address: SocketAddress?
+    private let ownID: String
+    private let data: String
+    private let loop: EventLoop
+    private var announced: SocketAddress?
+    /// Counts the changes of `address`, which outdate the probe under way.
+    private var generation: Int = 0
+    private var route: (listener: Listener, path: String)?
+    private var login: TunnelLogin?
+
+    init(id: String, ownID: String, data: String, loop: EventLoop) {
+        link = TunnelLink(own: ownID, peer: id, loop: loop)
+        self.ownID = ownID
+        self.data = data
+        self.loop = loop
+    }
+
+    /// Its sshd's endpoints. An address that this host has too would lead here, as with containers on different machines.
+    private var endpoints: [TunnelHost.Endpoint] {
+        let own: [String] = InterfaceAddress.all().map(\.text)
+        return listing?.host.endpoints.filter { !own.contains($0.host) } ?? []
+    }
+
+    /// Why there is no session, although one is needed.
+    func fault(from name: String) -> TunnelFault? {
+        guard let listing, plan.wantsSession, !link.isOpen else { return nil }
+        if let failure = plan.failure {
+            return TunnelFault(from: name, to: listing.name, reason: failure.reason, isRefusal: failure.kind != .other)
+        }
+        guard endpoints.isEmpty else { return nil }
+        let obstacle: String = listing.host.obstacle.isEmpty ? "its sshd has no other address" : listing.host.obstacle
+        return TunnelFault(from: name, to: listing.name, reason: obstacle, isRefusal: false)
+    }
+
+    func retryNow() { plan.retryNow() }
+
+    /// - Parameters:
+    ///   - gossiped: the node's address according to this host's agent.
+    ///   - isTaken: whether another host has a better claim to an address.
+    func tick(gossiped: SocketAddress?, isTaken: (SocketAddress) -> Bool, onSession: @escaping (TunnelSession) -> Void)
+    {
+        link.tick()
+        plan.follow(isOpen: link.isOpen, now: loop.now)
+        let current: SocketAddress? = link.isOpen ? link.announced ?? gossiped : gossiped ?? link.announced
+        if current != address || link.announced != announced {
+            (address, announced) = (current, link.announced)
+            generation += 1
+            plan.forgetReach()
+        }
+        if let address, plan.takeProbe(now: loop.now) { probe(address) }
+        setRoute(to: address.flatMap { $0 == announced && plan.usesTunnel && !isTaken($0) ? $0 : nil })
+        if plan.closesSession(now: loop.now), link.isIdle { link.closeSessions() }
+        guard login == nil, !link.isOpen, plan.wantsSession, let listing, case let endpoints = endpoints,
+            let index = plan.takeLogin(among: endpoints.count, now: loop.now)
+        else { return }
+        let attempt = TunnelLogin(to: listing.host, at: endpoints[index], data: data, loop: loop)
+        login = attempt
+        loop.spawn { [self] in
+            switch await attempt.open() {
+            case .success(let session):
+                plan.loggedIn(at: index)
+                onSession(session)
+                // The other end may yet stay silent.
+                while !session.isClosed, !link.isOpen { await loop.sleep(.milliseconds(20)) }
+                plan.follow(isOpen: true, now: loop.now)
+            case .failure(let failure): plan.loginFailed(at: index, failure, now: loop.now)
+            }
+            login = nil
+        }
+    }
+
+    func close() {
+        listing = nil
+        login?.cancel()
+        setRoute(to: nil)
+        link.reset()
+    }
+
+    private func setRoute(to address: SocketAddress?) {
+        let path: String? = address.map { NodeTunnels.socket(to: $0, in: data) }
+        guard path != route?.path else { return }
+        if let old = route.take() {
+            unlink(old.path)
+            old.listener.close()
+        }
+        // A failure is tried again at the next tick.
+        guard let path, let listener = try? Listener(loop: loop, adopting: try UnixSocket.listen(at: path)) else {
+            return
+        }
+        listener.onConnection = { [link] in link.connect($0) }
+        route = (listener, path)
+    }
+
+    private func probe(_ address: SocketAddress) {
+        let finish: (TunnelPlan.Reach) -> Void = { [self, generation] in
+            if generation == self.generation { plan.probed($0, now: loop.now) }
+        }
+        // Behind address translation, another machine may have this address. Only the cluster's key can tell, and a new
+        // host gets it when it joins.
+        guard let key = try? KeyFile.read(data + "/keys/cluster.key") else {
+            return ByteStream.connect(loop: loop, to: address, timeout: TunnelPeer.probeTimeout) { result in
+                let stream: ByteStream? = try? result.get()
+                stream?.close()
+                finish(stream == nil ? .none : .oneWay)
+            }
+        }
+        // This process does not use ``NodeTunnels``, so its clients connect directly.
+        let client = ClusterClient(
+            loop: loop, endpoints: [address], key: key, origin: "a peer", timeout: TunnelPeer.probeTimeout)
+        client.stayWithGivenNodes()
+        loop.spawn { [ownID] in
+            let answer: JSONValue? = try? await client.query(.flows(.troubled), deadline: TunnelPeer.probeTimeout)
+            client.close()
+            guard let answer else { return finish(.none) }
+            finish(TunnelReport(answer["tunnels"] ?? .null).direct.contains(ownID) ? .mutual : .oneWay)
+        }
+    }
+}

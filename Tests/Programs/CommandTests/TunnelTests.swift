@@ -1,0 +1,153 @@
+import CommandKit
+import Model
+import Testing
+import Wire
+
+@testable import SSHHosts
+
+@Suite struct TunnelPlanTests {
+    /// The seconds at which a host logs in during an hour, if each login fails at once.
+    func logins(failing kind: TunnelPlan.Failure.Kind, endpoints: Int) -> [Double] {
+        var plan = TunnelPlan()
+        var times: [Double] = []
+        for tick in 0..<18_000 {
+            let now = MonotonicTime.zero + .milliseconds(Int64(tick) * 200)
+            plan.follow(isOpen: false, now: now)
+            guard let endpoint = plan.takeLogin(among: endpoints, now: now) else { continue }
+            times.append(Double(tick) / 5)
+            plan.loginFailed(at: endpoint, .init(kind: kind, reason: "no"), now: now)
+        }
+        #expect(plan.failure?.kind == kind)
+        return times
+    }
+
+    func most(of times: [Double], within seconds: Double) -> Int {
+        times.map { start in times.count { (start..<start + seconds).contains($0) } }.max() ?? 0
+    }
+
+    @Test(arguments: [1, 4]) func refusalsStayBelowTheUsualBan(endpoints: Int) {
+        let times = logins(failing: .denied, endpoints: endpoints)
+        #expect(most(of: times, within: 600) == 3 && times.count > 4)
+        #expect(most(of: logins(failing: .wrongHostKey, endpoints: 1), within: 600) == 2)
+    }
+
+    @Test func aHostThatIsOffIsTriedSoonAndThenSlowly() {
+        let times = logins(failing: .other, endpoints: 1)
+        #expect(times[1] < 1)
+        #expect(most(of: times.filter { $0 > 20 }, within: 30) <= 4)
+        #expect(zip(times, times.dropFirst()).allSatisfy { $1 - $0 < 31 })
+    }
+
+    @Test func aBrokenSessionIsReplacedAtOnceUnlessAllBreak() throws {
+        var plan = TunnelPlan()
+        var now = MonotonicTime.zero
+        var gaps: [TimeSpan] = []
+        for lifetime in [60, 60, 1, 1, 1, 1] as [Int64] {
+            let ended = now
+            while plan.takeLogin(among: 1, now: now) == nil { now = now + .milliseconds(100) }
+            gaps.append(now - ended)
+            plan.loggedIn(at: 0)
+            plan.follow(isOpen: true, now: now)
+            now = now + .seconds(lifetime)
+            plan.follow(isOpen: false, now: now)
+        }
+        #expect(gaps == [.zero, .zero, .zero, .milliseconds(500), .seconds(2), .seconds(4)])
+    }
+
+    @Test func theOtherHostsSessionDoesNotEndThePauseAfterARefusal() {
+        var plan = TunnelPlan()
+        #expect(plan.takeLogin(among: 1, now: .zero) == 0)
+        plan.loginFailed(at: 0, .init(kind: .denied, reason: "no"), now: .zero)
+        plan.follow(isOpen: true, now: .zero + .seconds(1))
+        plan.follow(isOpen: false, now: .zero + .seconds(20))
+        #expect(plan.takeLogin(among: 1, now: .zero + .seconds(30)) == nil)
+        plan.retryNow()
+        #expect(plan.takeLogin(among: 1, now: .zero + .seconds(30)) == 0)
+    }
+
+    @Test func theDirectWayIsPreferredAndOutlastsOneLostProbe() {
+        var plan = TunnelPlan()
+        plan.probed(.oneWay, now: .zero)
+        #expect(!plan.usesTunnel && plan.wantsSession)
+        plan.probed(.mutual, now: .zero)
+        plan.probed(.none, now: .zero)
+        #expect(plan.takeLogin(among: 1, now: .zero) == nil && !plan.usesTunnel)
+        plan.probed(.none, now: .zero)
+        #expect(plan.takeLogin(among: 1, now: .zero) == 0 && plan.usesTunnel)
+    }
+}
+
+@Suite struct FrameSequenceTests {
+    /// Sessions overlap, deliver late, and break with frames under way.
+    @Test(arguments: 0..<20 as Range<UInt64>) func eachFrameArrivesOnceAndInOrder(seed: UInt64) {
+        var generator = SeededGenerator(seed: seed)
+        var (sender, receiver) = (FrameSequence(), FrameSequence())
+        var sessions: [(next: UInt64, frames: [[UInt8]])] = [(0, [])]
+        var (sent, delivered): ([[UInt8]], [[UInt8]]) = ([], [])
+        func deliver(from index: Int) {
+            guard !sessions[index].frames.isEmpty else { return }
+            let frame = sessions[index].frames.removeFirst()
+            let arrival = receiver.arrived(sessions[index].next)
+            #expect(arrival != .afterGap)
+            sessions[index].next += 1
+            if arrival == .next { delivered.append(frame) }
+        }
+        for step in 0..<1_000 {
+            switch Int.random(in: 0..<20, using: &generator) {
+            case 0: sessions = sessions.suffix(2) + [(sender.confirmed, sender.unconfirmed)]
+            case 1, 2:
+                let isValid = sender.confirm(before: .random(in: 0...receiver.received, using: &generator))
+                #expect(isValid)
+            case 3..<8:
+                sent.append(Array("\(step)".utf8))
+                sender.sent(Array("\(step)".utf8))
+                sessions[sessions.count - 1].frames.append(Array("\(step)".utf8))
+            default: deliver(from: .random(in: sessions.indices, using: &generator))
+            }
+        }
+        while sessions.last?.frames.isEmpty == false { deliver(from: sessions.count - 1) }
+        #expect(delivered == sent)
+        let isValid = sender.confirm(before: receiver.received + 1)
+        #expect(!isValid && sender.isConfirmed)
+    }
+}
+
+@Suite struct TunnelKeyTests {
+    @Test(arguments: ["", "key", "key\n", "a\r\n\n# coterie-tunnel-1 is theirs\nkey coterie-tunnel-12"])
+    func theUsersBytesStay(file: String) {
+        let own = Array(file.utf8)
+        let one = AuthorizedKeys.edited(own, removing: ["1"], adding: "one coterie-tunnel-1")
+        let two = AuthorizedKeys.edited(one, removing: ["2"], adding: "two coterie-tunnel-2")
+        #expect(two == Array("two coterie-tunnel-2\none coterie-tunnel-1\n".utf8) + own)
+        #expect(AuthorizedKeys.edited(two, removing: ["1"], adding: "one coterie-tunnel-1") == two)
+        #expect(AuthorizedKeys.edited(two, removing: ["1"], adding: nil) == Array("two coterie-tunnel-2\n".utf8) + own)
+        #expect(AuthorizedKeys.edited(two, removing: ["1", "2"], adding: nil) == own)
+    }
+
+    @Test func hostKeysKeepTheirMarkers() {
+        let found =
+            "# Host a found: line 1\n|1|x|y ssh-rsa AAAA me\n@cert-authority *.lab ssh-ed25519 BBBB\n@revoked a\n"
+        #expect(VerifiedHost.forAnyName(found) == ["* ssh-rsa AAAA", "@cert-authority * ssh-ed25519 BBBB"])
+    }
+
+    @Test func aListCannotPassOptionsOrPaths() {
+        #expect(TunnelHost(["id": "../x"]) == nil)
+        let host = TunnelHost([
+            "id": "1f", "alias": "a b", "endpoints": [["host": "-oProxyCommand=x", "port": 22]], "hostKeys": ["a\nb"],
+        ])
+        #expect(host?.endpoints == [] && host?.hostKeys == [] && host?.alias == "host")
+    }
+
+    @Test func anEarlierReleasesCopyOfTheListTakesNoTunnelAway() throws {
+        var entry = HostList.Entry(host: try SSHHost("lab1"), directory: "/d", node: "lab1", isWorker: false)
+        entry.id = String(repeating: "1", count: 32)
+        var (earlier, current) = (HostList(cluster: "c", mark: "m"), HostList(cluster: "c", mark: "m"))
+        earlier.update(entry)
+        entry.tunnel = TunnelHost(["id": "1f", "key": "secret"])
+        current.update(entry)
+        current.merge(earlier)
+        #expect(current.entries.first?.tunnel?.key == "secret" && current.endedTunnels.isEmpty)
+        current.remove([entry.id ?? ""])
+        #expect(current.entries.first?.tunnel?.key == "" && current.endedTunnels == ["1f"])
+    }
+}
