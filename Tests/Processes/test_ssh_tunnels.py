@@ -11,7 +11,7 @@ from ssh_desk import machines, python, running
 from ssh_firewalls import DROP, PROHIBIT, REFUSE, admit_only, hide, start_sshd, stop_sshd
 from ssh_lab import ACCOUNTS, run
 from test_relays import PORT, SERVICE, pod, server
-from test_ssh_lifetime import AGAIN, NODE, PRIVATE_CRON, alive, elsewhere, power_off, start_cron
+from test_ssh_lifetime import AGAIN, NODE, PRIVATE_CRON, alive, elsewhere, lose, power_off, start_cron
 
 UP = "coterie up --detach --hosts lab1,lab2,lab3 --through-ssh --cores 2"
 KEYS = ".ssh/authorized_keys"
@@ -120,7 +120,7 @@ def firewall_three(desk, hosts):
     start_sshd(hosts[1], 2222)
     desk.run("printf 'Host lab2\\n  Port 2222\\n' >.ssh/config")
     for host, port, otherwise in zip(hosts, (22, 2222, 22), (DROP, PROHIBIT, REFUSE), strict=True):
-        admit_only(host, port, otherwise)
+        admit_only(host, port, otherwise, tracks_udp=otherwise != REFUSE)
 
 
 def break_tunnels_under_work(desk, hosts, ports, service):
@@ -191,7 +191,7 @@ def test_a_worker_behind_address_translation(programs):
         service = start_service(desk, "lab3", "lab2")
         check_all_kinds_of_work(desk, hosts, service)
         until("only the worker logs in", lambda: [len(logins(host)) for host in hosts] == [0, 0, 2], 60)
-        desk.run(AGAIN + " --unset through-ssh", code=1, says=["--through-ssh stays, because lab1 cannot reach"])
+        desk.run(AGAIN + " --unset through-ssh", code=1, says=["--through-ssh stays, because"])
         break_tunnels_under_work(desk, hosts, (22, 22, 22), service)
 
         desk.run("coterie delete pod server client && coterie remove lab3")
@@ -288,6 +288,7 @@ def test_containers_with_the_same_address(programs):
         check_all_kinds_of_work(desk, hosts, start_service(desk, "lab2", "lab3"))
 
 
+@pytest.mark.long
 def test_open_tcp_needs_no_ssh_between_the_hosts(programs):
     with machines(programs, "lab1", "lab2") as (desk, *hosts):
         for host in hosts:
@@ -296,6 +297,24 @@ def test_open_tcp_needs_no_ssh_between_the_hosts(programs):
         desk.run("coterie up --detach --hosts lab1,lab2 --through-ssh")
         desk.run(PIPELINE)
         assert (alive(hosts[1]), problems(hosts[0])) == (["lab1", "lab2"], {})
+        desk.run(AGAIN + " --unset through-ssh", code=1, says=["--through-ssh stays, because lab1 cannot reach"])
+
+
+@pytest.mark.long
+def test_a_recovery_gives_the_survivors_new_keys(programs):
+    """A node that is reset keeps its address. The laptop that runs the recovery has no host keys."""
+    with machines(programs, *(f"lab{number}" for number in range(1, 5))) as (desk, *hosts):
+        for host in hosts:
+            admit_only(host, 22, REFUSE)
+        desk.run(UP + " --workers lab4")
+        for host in hosts[:2]:
+            lose(host)
+            host.firewall("-I INPUT -p tcp -j REJECT")
+        desk.run("printf 'UserKnownHostsFile /dev/null\\nStrictHostKeyChecking no\\n' >.ssh/config")
+        desk.run(AGAIN + " --lost lab1,lab2")
+        until("the old keys are gone", lambda: len(cluster_lines(desk)) == 2)
+        desk.run("set -o pipefail; seq 9 | coterie scatter --on kubernetes.io/hostname=lab4 --leaf cat | cmp - <(seq 9)")
+        assert (alive(hosts[3]), problems(hosts[2])) == (["lab3", "lab4"], {})
 
 
 @pytest.mark.long

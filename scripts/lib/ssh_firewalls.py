@@ -8,11 +8,11 @@ INNER_NETWORK = "192.168.7."
 DROP, PROHIBIT, REFUSE = "DROP", "REJECT --reject-with icmp-host-prohibited", "REJECT"
 
 
-def admit_only(host: Host, port: int | None, otherwise: str = DROP) -> None:
-    """Closes all ports but this TCP port."""
+def admit_only(host: Host, port: int | None, otherwise: str = DROP, *, tracks_udp: bool = False) -> None:
+    """Closes all ports but this TCP port. Two hosts that track UDP admit each other's datagrams, which each takes for answers."""
     host.firewall("-F INPUT")
     host.firewall("-A INPUT -i lo -j ACCEPT")
-    host.firewall("-A INPUT -m conntrack --ctstate ESTABLISHED,RELATED -j ACCEPT")
+    host.firewall(f"-A INPUT {'' if tracks_udp else '! -p udp'} -m conntrack --ctstate ESTABLISHED,RELATED -j ACCEPT")
     if port:
         host.firewall(f"-A INPUT -p tcp --dport {port} -j ACCEPT")
     host.firewall(f"-A INPUT -j {otherwise}")

@@ -79,7 +79,10 @@ extension Agent {
                 }
             }
             var document: JSONValue = ["items": .array(items), "unknown": .array(unknown.map { .string($0) })]
-            if scope == .troubled, let tunnels { document = document.adding("tunnels", tunnels.document) }
+            if scope == .troubled, let tunnels {
+                document = document.adding("tunnels", tunnels.document)
+                    .adding("withoutUdp", .strings(datagramStreams.streamed.map(\.description)))
+            }
             clients.respond(id, .success(document.utf8))
         }
     }

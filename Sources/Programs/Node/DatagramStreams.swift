@@ -44,6 +44,9 @@ final class DatagramStreams {
         return true
     }
 
+    /// The addresses that UDP does not reach, although a stream does.
+    var streamed: [SocketAddress] { paths.filter { $1.usesStream(now: loop.now) }.map(\.key) }
+
     func udpWorks(to address: SocketAddress) { paths[address]?.udpAnswered(now: loop.now) }
 
     /// Closes the streams that are no longer needed, and returns the addresses at which UDP is to be tried.

@@ -6,7 +6,7 @@ import Wire
 enum HostVerb: String {
     case claim, identify, look, listen, start, awaitMembership, probe, joinToken, logIn, renew, remove, keep, status
     case settle, work, saveCheckpoints, stop, runningPeers, endOfLog, storeList, reset, recover, awaitPlainNodes
-    case admitTunnels, openTunnels
+    case admitTunnels, openTunnels, needTunnels
 }
 
 protocol HostRequest: HostMessage {
@@ -77,6 +77,15 @@ enum Request {
         var name: String = ""
 
         mutating func fields(_ field: inout MessageFields) { field("name", &name) }
+    }
+
+    /// Asks which of these nodes the host's own reaches only thanks to `--through-ssh`.
+    struct NeedTunnels: HostRequest {
+        typealias Answer = SilentAddresses
+        static let verb: HostVerb = .needTunnels
+        var addresses: [String] = []
+
+        mutating func fields(_ field: inout MessageFields) { field("addresses", &addresses) }
     }
 
     /// Tries to open a tunnel to each of these hosts. The answer is a ``TunnelReport``.

@@ -36,8 +36,6 @@ package struct HostSessionCommand: ParsableCommand {
 /// Handles the requests of one ssh connection from `up --hosts`. Confined to the event loop.
 package final class HostSession {
     static let shortTimeout: TimeSpan = .seconds(5)
-    /// How long the tunnels may take to lead to a node that has just started.
-    private static let routeTimeout: TimeSpan = .seconds(15)
 
     private let node: HostedNode
     private let loop: EventLoop
@@ -111,7 +109,12 @@ package final class HostSession {
             trial = AddressTrial(
                 preferring: try node.address(seeds: []), always: try Request.Listen(json: order).always)
             return ListeningAddresses(addresses: trial?.addresses.map(\.description) ?? []).json
-        case .admitTunnels: return try await answer(Request.AdmitTunnels.self, with: admitTunnels)
+        case .admitTunnels:
+            if node.tunnels.identity == nil { hasNewTunnels = true }
+            return try await node.tunnels.admit(cluster: try Request.AdmitTunnels(json: order).name, loop: loop).json
+        case .needTunnels:
+            let addresses: [String] = try Request.NeedTunnels(json: order).addresses
+            return SilentAddresses(silent: try await HostedTunnels.needed(for: addresses, client, loop: loop)).json
         case .openTunnels:
             return try await node.tunnels.open(to: try Request.OpenTunnels(json: order).hosts, loop: loop).document
         case .runningPeers: return PeerList(peers: try await node.runningPeers(loop: loop)).json
@@ -138,10 +141,7 @@ package final class HostSession {
             guard probe.usesTunnels else {
                 return SilentAddresses(silent: await HostSession.silent(probe.addresses, loop)).json
             }
-            var silent: [String] = []
-            let deadline: MonotonicTime = loop.now + HostSession.routeTimeout
-            for address in probe.addresses where await !answers([address], by: deadline) { silent.append(address) }
-            return SilentAddresses(silent: silent).json
+            return SilentAddresses(silent: await HostedTunnels.unreached(probe.addresses, loop: loop)).json
         case .joinToken:
             let lifetime: TimeSpan = .seconds(try Request.JoinToken(json: order).seconds)
             return try await TokenRequest(kind: .join, lifetime: lifetime).send(client, loop)
@@ -220,36 +220,6 @@ package final class HostSession {
                 autostart: try await autostart.install(cluster: order.name).rawValue, exposure: exposure,
                 keyNote: keyNote)
         } catch { return KeepAnswer(autostart: "none", note: "\(error)", exposure: exposure, keyNote: keyNote) }
-    }
-
-    private func admitTunnels(_ order: Request.AdmitTunnels) async throws -> TunnelHost {
-        let isRunning: Bool = try node.setup().isRunning
-        if node.tunnels.identity == nil {
-            guard !isRunning || node.runsThisProgram else {
-                throw CoterieError(
-                    .conflict, "--through-ssh needs a restart, because the nodes run other programs",
-                    hint: "first run: coterie down \(order.name)")
-            }
-            hasNewTunnels = true
-        }
-        if !isRunning { try node.linkProgram() }
-        let own: HostedTunnels.Identity = try await node.tunnels.makeIdentity(loop: loop)
-        var host: TunnelHost = TunnelHost()
-        (host.id, host.key) = (own.id, own.privateKey)
-        do {
-            try await node.tunnels.authorize(own, loop: loop)
-            host.endpoints = node.sshEndpoints
-        } catch { host.obstacle = error.message }
-        return host
-    }
-
-    /// Waits until one of these nodes accepts a connection, directly or through a tunnel.
-    private func answers(_ addresses: [String], by deadline: MonotonicTime) async -> Bool {
-        while await !RelayRoute.anyAnswers(addresses, loop: loop) {
-            guard loop.now < deadline else { return false }
-            await loop.sleep(.milliseconds(100))
-        }
-        return true
     }
 
     /// A warning if this node has no sandbox, and credentials without `admin` can run code on it.
@@ -344,7 +314,7 @@ package final class HostSession {
         if let text = order.token {
             let token: AccessToken = try AccessToken(text, kind: .join)
             if node.tunnels.identity != nil {
-                _ = await answers(token.addresses.map(\.description), by: loop.now + HostSession.routeTimeout)
+                _ = await HostedTunnels.answers(token.addresses.map(\.description), since: loop.now, loop: loop)
             }
             let grant: JSONValue
             do { grant = try await token.redeem(loop: loop).grant } catch {

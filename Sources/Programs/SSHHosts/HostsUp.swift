@@ -161,7 +161,10 @@ package final class HostsUp {
             await start(added, token: token, taken: members.filter { $0.state != "left" }.map(\.address))
         }
         await checkReach()
-        if wish.isThroughSSH == false { await giveUpTunnels() }
+        if wish.isThroughSSH == false, tunnels != nil {
+            needOfTunnels = await HostsTunnels.giveUp(in: survey)
+            if needOfTunnels == nil { tunnels = nil }
+        }
         if isFounding, sound.count < hosts.count { throw undone }
         for node in added.filter({ $0.failure != nil }).compactMap(\.node) {
             _ = try? await contact.ask(Request.Remove(node: node.id))
@@ -310,29 +313,6 @@ package final class HostsUp {
                     tunnels?.unconnected(peer, host)
                     ?? CoterieError(.unavailable, "\(host.name) cannot reach it at \(place)", hint: hint)
             }
-        }
-    }
-
-    /// Carries out `--unset through-ssh`, unless that would cut a node off.
-    private func giveUpTunnels() async {
-        let probe = Request.Probe(addresses: sound.compactMap(\.address))
-        for host in sound where tunnels != nil {
-            guard let place = ((try? await host.link.ask(probe).silent) ?? probe.addresses).first else { continue }
-            needOfTunnels = CoterieError(
-                .conflict, "--through-ssh stays, because \(host.name) cannot reach \(place) without it",
-                hint: "first open that port between the hosts, for TCP and UDP")
-            return
-        }
-        tunnels = nil
-        for host in hosts { host.tunnel = nil }
-        for var entry in survey.list.entries where !entry.isRemoved && entry.tunnel != nil {
-            if let id = entry.tunnel?.id, !sound.contains(where: { $0.id == entry.id }) {
-                writeWarning(
-                    "\(entry.host.destination) keeps the cluster's key until up reaches it (or \(HostedTunnels.advice(onLineOf: id)))"
-                )
-            }
-            entry.tunnel = nil
-            survey.cluster.list.update(entry)
         }
     }
 

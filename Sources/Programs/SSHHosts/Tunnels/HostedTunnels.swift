@@ -56,7 +56,7 @@ struct HostedTunnels: Sendable {
 
     private var directory: String { NodeTunnels.directory(in: node.data) }
     private var identityFile: String { directory + "/own.json" }
-    private var trialFile: String { directory + "/trial.json" }
+    var trialFile: String { directory + "/trial.json" }
     var lock: String { directory + "/lock" }
     var entrance: String { directory + "/entrance" }
     var identity: Identity? { node.document(at: identityFile).flatMap { try? Identity(json: $0) } }
@@ -197,7 +197,9 @@ struct HostedTunnels: Sendable {
             entry.tunnel.map { TunnelListing(host: $0, name: entry.node, node: entry.id) }
         }
         let tried: [TunnelListing] = trial?["hosts"].flatMap { try? [TunnelListing](json: $0) } ?? []
-        return Orders(stamp: stamp, trial: trial?.string("run"), listings: listed + tried)
+        // A node that `up` has reset is still listed with its earlier key, which its host now refuses.
+        let others: [TunnelListing] = listed.filter { old in !tried.contains { $0.name == old.name } }
+        return Orders(stamp: stamp, trial: trial?.string("run"), listings: others + tried)
     }
 
     /// Not durable, because each service writes its own.
@@ -214,37 +216,4 @@ struct HostedTunnels: Sendable {
         unlink(entrance)
         unlink(TunnelReport.file(in: node.data))
     }
-
-    // MARK: - For `up`
-
-    /// Has the service try all these hosts at once, and returns its report when each has an outcome.
-    func open(to hosts: [TunnelListing], loop: EventLoop) async throws(CoterieError) -> TunnelReport {
-        let run: String = hexadecimal(UInt64.random(in: 0 ... .max))
-        try node.store(["pid": JSONValue(Int(getpid())), "run": .string(run), "hosts": hosts.json], at: trialFile)
-        let others: [TunnelListing] = hosts.filter { [own = identity?.id] in $0.host.id != own }
-        let deadline: MonotonicTime = loop.now + SSHConnection.longTimeout / 2
-        var last: TunnelReport?
-        var nextStart: MonotonicTime = loop.now
-        while loop.now < deadline {
-            if loop.now >= nextStart {
-                try startService(loop: loop)
-                nextStart = loop.now + .seconds(1)
-            }
-            await loop.sleep(.milliseconds(50))
-            guard let report = TunnelReport(in: node.data), report.trial == run else { continue }
-            last = report
-            let isSettled: Bool = others.allSatisfy { other in
-                (report.open + report.direct).contains(other.host.id) || report.faults.contains { $0.to == other.name }
-            }
-            if isSettled { break }
-        }
-        guard let last else {
-            throw CoterieError(
-                .failed, "its ssh tunnels do not start: \(lastLogLine(node.log))", hint: "see \(node.log) there")
-        }
-        return last
-    }
-
-    /// Leaves the service to the list, and to the node if that runs.
-    func endTrial() { unlink(trialFile) }
 }

@@ -29,7 +29,7 @@ final class HostsTunnels {
         guard !new.isEmpty else { return }
         await new.each(on: loop) { [self] host throws(CoterieError) in
             let offered: TunnelHost = try await host.link.ask(Request.AdmitTunnels(name: name))
-            host.tunnel = await VerifiedHost.completing(offered, of: host.host, loop: loop)
+            host.tunnel = await VerifiedHost.completing(offered, of: host.host, earlier: host.entry?.tunnel, loop: loop)
             guard let obstacle = host.tunnel?.obstacle, !obstacle.isEmpty else { return }
             writeWarning("\(host.name): the other hosts cannot log in there: \(obstacle)")
         }
@@ -52,6 +52,32 @@ final class HostsTunnels {
                 if host.hasNode { writeWarning("\(failure)") } else { host.state.failure = failure }
             }
         }
+    }
+
+    /// Takes the tunnels out of the list for `--unset through-ssh`. Returns an error instead if a node needs them.
+    static func giveUp(in survey: HostsSurvey) async -> CoterieError? {
+        let sound: [ClusterHost] = survey.hosts.sound
+        let order = Request.NeedTunnels(addresses: sound.compactMap(\.address))
+        for host in sound {
+            guard let place = ((try? await host.link.ask(order).silent) ?? order.addresses).first else { continue }
+            return CoterieError(
+                .conflict, "--through-ssh stays, because \(host.name) cannot reach \(place) without it",
+                hint: "first open that port between the hosts, for TCP and UDP")
+        }
+        let listed: [HostList.Entry] = survey.list.entries.filter { !$0.isRemoved && $0.tunnel != nil }
+        if let absent = listed.first(where: { entry in !sound.contains { $0.id == entry.id } }) {
+            return CoterieError(
+                .conflict, "--through-ssh stays, because \(absent.host.destination) was not reached, and may need it",
+                hint:
+                    "run this command again when it answers, or first: \(survey.record.command("remove " + shellQuoted(absent.node)))"
+            )
+        }
+        for host in sound { host.tunnel = nil }
+        for var entry in listed {
+            entry.tunnel = nil
+            survey.cluster.list.update(entry)
+        }
+        return nil
     }
 
     func unconnected(_ one: ClusterHost, _ other: ClusterHost) -> CoterieError {

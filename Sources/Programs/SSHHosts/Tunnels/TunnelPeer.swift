@@ -1,4 +1,4 @@
-// Carries out the ``TunnelPlan`` for one other host: probes, logins, and the socket that leads into its ``TunnelLink``.
+// Carries out the ``TunnelPlan`` for one other host: probes, and logins for its ``TunnelLink``.
 // Confined to the event loop.
 import Client
 import CommandKit
@@ -18,14 +18,13 @@ final class TunnelPeer {
     /// Nil for a host that has logged in here, and is not in this host's list: a new one, or a removed one.
     var listing: TunnelListing?
     private(set) var plan: TunnelPlan = TunnelPlan()
-    private(set) var address: SocketAddress?
+    private var address: SocketAddress?
     private let ownID: String
     private let data: String
     private let loop: EventLoop
     private var announced: SocketAddress?
     /// Counts the changes of `address`, which outdate the probe under way.
     private var generation: Int = 0
-    private var route: (listener: Listener, path: String)?
     private var login: TunnelLogin?
 
     init(id: String, ownID: String, data: String, loop: EventLoop) {
@@ -52,13 +51,15 @@ final class TunnelPeer {
         return TunnelFault(from: name, to: listing.name, reason: obstacle, isRefusal: false)
     }
 
+    /// The address to which streams are to go through the link.
+    var tunnelledAddress: SocketAddress? { plan.usesTunnel && address == announced ? address : nil }
+    /// Decides between hosts that name the same address, as a replaced node and its successor do.
+    var rank: Int { (listing == nil ? 0 : 2) + (link.isOpen ? 1 : 0) }
+
     func retryNow() { plan.retryNow() }
 
-    /// - Parameters:
-    ///   - gossiped: the node's address according to this host's agent.
-    ///   - isTaken: whether another host has a better claim to an address.
-    func tick(gossiped: SocketAddress?, isTaken: (SocketAddress) -> Bool, onSession: @escaping (TunnelSession) -> Void)
-    {
+    /// `gossiped` is the node's address according to this host's agent.
+    func tick(gossiped: SocketAddress?, onSession: @escaping (TunnelSession) -> Void) {
         link.tick()
         plan.follow(isOpen: link.isOpen, now: loop.now)
         let current: SocketAddress? = link.isOpen ? link.announced ?? gossiped : gossiped ?? link.announced
@@ -68,7 +69,6 @@ final class TunnelPeer {
             plan.forgetReach()
         }
         if let address, plan.takeProbe(now: loop.now) { probe(address) }
-        setRoute(to: address.flatMap { $0 == announced && plan.usesTunnel && !isTaken($0) ? $0 : nil })
         if plan.closesSession(now: loop.now), link.isIdle { link.closeSessions() }
         guard login == nil, !link.isOpen, plan.wantsSession, let listing, case let endpoints = endpoints,
             let index = plan.takeLogin(among: endpoints.count, now: loop.now)
@@ -92,23 +92,7 @@ final class TunnelPeer {
     func close() {
         listing = nil
         login?.cancel()
-        setRoute(to: nil)
         link.reset()
-    }
-
-    private func setRoute(to address: SocketAddress?) {
-        let path: String? = address.map { NodeTunnels.socket(to: $0, in: data) }
-        guard path != route?.path else { return }
-        if let old = route.take() {
-            unlink(old.path)
-            old.listener.close()
-        }
-        // A failure is tried again at the next tick.
-        guard let path, let listener = try? Listener(loop: loop, adopting: try UnixSocket.listen(at: path)) else {
-            return
-        }
-        listener.onConnection = { [link] in link.connect($0) }
-        route = (listener, path)
     }
 
     private func probe(_ address: SocketAddress) {

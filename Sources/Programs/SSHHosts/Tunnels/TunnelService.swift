@@ -23,6 +23,7 @@ final class TunnelService {
     private let loop: EventLoop
     private let ownID: String
     private var peers: [String: TunnelPeer] = [:]
+    private var routes: [SocketAddress: Listener] = [:]
     private var strangers: [String: MonotonicTime] = [:]
     private var sessions: [TunnelSession] = []
     private var trial: String = ""
@@ -111,11 +112,7 @@ final class TunnelService {
         sessions.removeAll(where: \.isClosed)
         for session in sessions { session.tick() }
         for (id, peer) in peers {
-            // A removed host that returns may have the address of its successor.
-            let isTaken: (SocketAddress) -> Bool = { [self] address in
-                peer.listing == nil && peers.values.contains { $0.listing != nil && $0.address == address }
-            }
-            peer.tick(gossiped: peer.listing?.node.flatMap { gossiped[$0] }, isTaken: isTaken) { [self] session in
+            peer.tick(gossiped: peer.listing?.node.flatMap { gossiped[$0] }) { [self] session in
                 sessions.append(session)
                 peer.link.add(session, hello: nil)
             }
@@ -123,6 +120,28 @@ final class TunnelService {
             guard let since = strangers[id], loop.now - since >= TunnelService.strangerTime else { continue }
             strangers[id] = nil
             peers.removeValue(forKey: id)?.close()
+        }
+        followRoutes()
+    }
+
+    /// Listens for each node that needs its tunnel; see ``NodeTunnels``.
+    private func followRoutes() {
+        var wanted: [SocketAddress: TunnelPeer] = [:]
+        for peer in peers.values {
+            guard let address = peer.tunnelledAddress, wanted[address]?.rank ?? -1 < peer.rank else { continue }
+            wanted[address] = peer
+        }
+        for address in routes.keys where wanted[address] == nil {
+            unlink(NodeTunnels.socket(to: address, in: data))
+            routes.removeValue(forKey: address)?.close()
+        }
+        for (address, peer) in wanted {
+            let path: String = NodeTunnels.socket(to: address, in: data)
+            // A failure is tried again at the next tick.
+            if routes[address] == nil {
+                routes[address] = try? Listener(loop: loop, adopting: try UnixSocket.listen(at: path))
+            }
+            routes[address]?.onConnection = { peer.link.connect($0) }
         }
     }
 

@@ -6,8 +6,12 @@ import EventLoop
 import Model
 
 enum VerifiedHost {
-    /// Completes what the host has said of itself.
-    static func completing(_ offered: TunnelHost, of host: SSHHost, loop: EventLoop) async -> TunnelHost {
+    private static let endpointLimit: Int = 4
+
+    /// Completes what the host has said of itself. `earlier` may be from a machine that knew more than this one.
+    static func completing(_ offered: TunnelHost, of host: SSHHost, earlier: TunnelHost?, loop: EventLoop) async
+        -> TunnelHost
+    {
         let settings: [Substring: Substring] = await SSHSettings.values(of: host.destination, loop: loop)
         let name: String = String(settings["hostname"] ?? "")
         let port: Int64 = settings["port"].flatMap { Int64($0) } ?? 22
@@ -28,6 +32,7 @@ enum VerifiedHost {
                 tunnel.hostKeys += forAnyName(found.outputText)
             }
         }
+        if tunnel.hostKeys.isEmpty, let earlier { (tunnel.hostKeys, tunnel.alias) = (earlier.hostKeys, earlier.alias) }
         if tunnel.hostKeys.isEmpty, tunnel.obstacle.isEmpty {
             tunnel.obstacle = "the machine that ran up has no host key of \(host.destination) in a known_hosts file"
         }
@@ -37,6 +42,10 @@ enum VerifiedHost {
         if !isLocal, !tunnel.endpoints.contains(outer) {
             tunnel.endpoints.insert(outer, at: min(1, tunnel.endpoints.count))
         }
+        let former: [TunnelHost.Endpoint] = earlier?.endpoints.filter { !tunnel.endpoints.contains($0) } ?? []
+        // The first two are the most likely ones of each list.
+        tunnel.endpoints.insert(contentsOf: former.prefix(2), at: min(2, tunnel.endpoints.count))
+        tunnel.endpoints = Array(tunnel.endpoints.prefix(endpointLimit))
         if !tunnel.obstacle.isEmpty { tunnel.endpoints = [] }
         // The hosts would otherwise store another version of the entry than this machine.
         return TunnelHost(tunnel.document) ?? tunnel
