@@ -27,6 +27,12 @@ def test_no_part_of_an_ssh_address_is_an_option_or_a_command(state: Path, rest: 
     assert caught.value.code == "badInput"
 
 
+@pytest.mark.parametrize("url", ["ssh://lab1,lab2", "ssh://", "SSH://lab1"])
+def test_a_mistyped_ssh_address_is_explained_as_one(state: Path, url: str) -> None:
+    with pytest.raises(coterie.CoterieError, match="is not an ssh address"):
+        find(url, None, None)
+
+
 def test_an_ssh_address_names_user_port_and_cluster() -> None:
     assert SSHAddress.of("ssh://ada@lab-1.example:2222/study") == ("ada@lab-1.example", 2222, "study")
     assert SSHAddress.of("ssh://[fd00::1]:22").words == ["-p", "22", "--", "fd00::1"]

@@ -59,12 +59,12 @@ def find(target: str | Sequence[str] | None, token: str | None, ca: str | os.Pat
         endpoint = _saved(target)
     else:
         urls = tuple(part.strip().rstrip("/") for part in (target.split(",") if isinstance(target, str) else target))
-        if urls and all(map(is_ssh, urls)):
+        if any(url.lower().startswith("ssh:") for url in urls):
             hosts = [SSHAddress.of(url).destination for url in urls]
             token = token or _token_from_environment()
             endpoint = Endpoint(urls, "", f"the cluster on {', '.join(hosts)}", is_cluster_ca=True)
         elif not urls or not all(map(is_safe_url, urls)):
-            remedy = "use https://HOST:PORT, or http:// on loopback; or only ssh:// addresses"
+            remedy = "use https://HOST:PORT, or http:// on loopback, or ssh://HOST"
             raise CoterieError("badInput", f"cannot send a token to {', '.join(urls)!r}", remedy)
         elif given := token or _token_from_environment():
             endpoint = Endpoint(urls, given, "the given URL")

@@ -28,7 +28,7 @@ class SSHAddress(NamedTuple):
     @staticmethod
     def of(url: str) -> SSHAddress:
         if not (parts := _ADDRESS.fullmatch(url)) or not 0 < int(parts["port"] or 22) < 65536:
-            remedy = "use ssh://[USER@]HOST[:PORT][/NAME], and put other options into ~/.ssh/config"
+            remedy = "use ssh://[USER@]HOST[:PORT][/NAME] for each host, and put other options into ~/.ssh/config"
             raise CoterieError("badInput", f"{url!r} is not an ssh address", remedy)
         port = int(parts["port"]) if parts["port"] else None
         return SSHAddress(parts["user"] + (parts["host"] or parts["ipv6"]), port, parts["name"] or "")

@@ -28,7 +28,7 @@ done;
 say $count $names; [ $count = 1 ] || exit;
 for file in data/login.json data/login.key data/login.crt; do say "$(tr '\n' '\t' <"$found/$file")"; done;
 say "$(sed -n 's/^http: *//p' "$found/agent.yaml")";
-read -r command && eval "\"\$found/coterie\" $command";
+read -r command && export COTERIE_RELAY_CHOOSES=1 && eval "\"\$found/coterie\" $command";
 say fails "its program $found/coterie has ended with status $?"
 """
 _KEY = re.compile(r"coterie-credential-v1:\w+:(?P<credential>\w+):\w+", re.ASCII)
@@ -70,11 +70,12 @@ def _open(address: SSHAddress, stop: threading.Event, cleanup: contextlib.ExitSt
 
 
 def start_relay(address: SSHAddress, stop: threading.Event) -> tuple[Session, Login]:
-    """The session's connection then leads to the multiplexer of `coterie host-relay`."""
+    """The session's connection then leads to the multiplexer of `coterie host-relay`. That ends when its host is cut off from most
+    voters, so that no request stays stuck there."""
     with contextlib.ExitStack() as cleanup:
         session, login = _open(address, stop, cleanup)
         session.send(f'host-relay -- "$found" {login.cluster_id}')
-        if (said := session.line()) != "ready":
+        if (said := session.line()) not in ("ready", "cut-off"):
             raise CoterieError("noCluster", f"{address.destination}: {said.removeprefix('fails ')}", restart_hint(address))
         cleanup.pop_all()
         return session, login
