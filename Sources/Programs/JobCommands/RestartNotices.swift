@@ -38,7 +38,9 @@ final class RestartNotices {
             let last: String? = lines.last { !$0.allSatisfy(\.isWhitespace) }
             say(stage + attempt.restartText + (last.map { " (\($0.clipped(200)))" } ?? ""))
         }
-        guard case let others = count - known - named.count, others > 0 else { return }
+        // An attempt that has returned with its leaf is counted, but has no record of a restart any more.
+        let restarted: Int = history?.omitted == 0 ? new.count : count - known
+        guard case let others = restarted - named.count, others > 0 else { return }
         say("\(others) more \(others == 1 ? "shard starts" : "shards start") over; see: coterie gather shards \(id)")
     }
 
