@@ -79,7 +79,8 @@ extension NodeCore {
             return found(state.scheduling.volumeClaimDocument(name, node: nodeForPod), "PersistentVolumeClaim \(name)")
         case .configs(let kind):
             return .success(ReplicatedHostList.hidden(in: state.scheduling.configListDocument(kind)))
-        case .config(ReplicatedHostList.reference), .configData(ReplicatedHostList.reference):
+        case .config(ReplicatedHostList.reference) where state.hasTunnels,
+            .configData(ReplicatedHostList.reference) where state.hasTunnels:
             return found(nil, "ConfigMap \(ReplicatedHostList.reference.name)")
         case .config(let object):
             return found(state.scheduling.configDocument(object), "\(object.kind.rawValue) \(object.name)")

@@ -37,6 +37,7 @@ struct JoinDiagnosis: Sendable {
     var hasLeader = false
     /// Whether `up --hosts` has started the node.
     var isHosted: Bool = false
+    var hasTunnels: Bool = false
     /// The other nodes that gossip sees.
     var peers: [Peer] = []
     var answers: [SeedAnswer] = []
@@ -55,7 +56,9 @@ struct JoinDiagnosis: Sendable {
         answers.compactMap { answer in (try? answer.status.get()).map { (answer, $0) } }
     }
 
-    private var orThroughSSH: String { isHosted ? ", or use up --through-ssh" : "" }
+    private var orThroughSSH: String {
+        hasTunnels ? ", or that its ssh tunnel is up" : isHosted ? ", or use up --through-ssh" : ""
+    }
 
     private var lacksFounders: Bool { !peers.contains(where: \.isMember) && peers.count + 1 < expect }
 
@@ -99,7 +102,7 @@ struct JoinDiagnosis: Sendable {
         if let reached = statuses.first(where: { $0.answer.successes > 1 }) {
             return CoterieError(
                 .unavailable, "\(reached.answer.seed) answers over TCP, but not over UDP",
-                hint: "open the cluster port for UDP in both directions" + orThroughSSH)
+                hint: "open the cluster port for UDP in both directions" + (hasTunnels ? "" : orThroughSSH))
         }
         guard statuses.isEmpty, let first = answers.first, case .failure(let error) = first.status else { return nil }
         return CoterieError(
@@ -165,7 +168,7 @@ extension NodeCore {
         return JoinDiagnosis(
             cluster: options.cluster, address: options.address, expect: options.expect,
             isMember: gossipMeta.state == .member, hasLeader: raft?.leader != nil,
-            isHosted: isolation.contains(.hosted), peers: peers, answers: seedAnswers
+            isHosted: isolation.contains(.hosted), hasTunnels: options.hasTunnels, peers: peers, answers: seedAnswers
         ).blocker
     }
 

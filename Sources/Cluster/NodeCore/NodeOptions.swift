@@ -69,6 +69,8 @@ public struct NodeOptions: Sendable {
     public var deadVoterGrace = TimeSpan.seconds(300)
     /// How long work in progress stays with a node that is declared dead without evidence that its process has ended.
     public var silentNodeGrace = TimeSpan.seconds(60)
+    /// Whether the node had `up --through-ssh` when it started. Only for advice.
+    public var hasTunnels: Bool = false
     /// The range of pod addresses that this node, as the leader, gives a cluster that has none. With `isChosen`, the
     /// range also replaces a different existing one.
     public var podNetwork: (range: CIDR, isChosen: Bool)?

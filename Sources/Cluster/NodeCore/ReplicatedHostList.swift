@@ -1,6 +1,6 @@
 // The replicated copy of the list of hosts that a cluster of `coterie up --hosts` keeps. It is a ConfigMap with a name
 // that no manifest can have. Only a client with the cluster's key or a node's socket may change it (``AccessTable``).
-// Queries of ConfigMaps do not show it, because it has the keys of `up --through-ssh`.
+// Queries of ConfigMaps do not show it while it has the keys of `up --through-ssh`.
 import Model
 import Scheduling
 import Wire
@@ -39,6 +39,11 @@ extension ReplicatedState {
     var hostList: JSONValue? {
         scheduling.config(ReplicatedHostList.reference)?.data[ReplicatedHostList.fileName]
             .flatMap { try? JSONValue(parsing: $0) }
+    }
+
+    /// Whether the cluster has `up --through-ssh`.
+    var hasTunnels: Bool {
+        hostList?["hosts"]?.arrayValue?.contains { $0["tunnel"] != nil && $0["removed"] != true } ?? false
     }
 
     /// The answer to ``ReplicatedHostList/verb``. It needs no leader, and may be outdated.

@@ -1,4 +1,5 @@
 // How the settings of an agent become those of its core.
+import EventLoop
 import Glibc
 import Model
 import NodeCore
@@ -31,6 +32,7 @@ extension Agent {
         settings.deadVoterGrace = options.deadVoterGrace
         settings.isWorker = options.isWorker
         settings.wasWorker = WorkerFile.exists(in: directory.path)
+        settings.hasTunnels = realPath(NodeTunnels.directory(in: directory.path)) != nil
         settings.podLimit = options.podLimit
         settings.silentNodeGrace = options.silentNodeGrace
         settings.podNetwork = (options.podNetwork ?? HostRoutes().freeRange, isChosen: options.podNetwork != nil)

@@ -8,7 +8,8 @@ public struct TunnelFault: Equatable, Sendable {
     public var to: String
     /// What ssh has said.
     public var reason: String
-    /// Whether sshd has refused the cluster's key, or ssh the host's. Such a login is rarely tried again.
+    /// Whether sshd has refused the cluster's key. A wrong host key may only mean that the host is off, and that another
+    /// machine has its address.
     public var isRefusal: Bool
 
     public init(from: String, to: String, reason: String, isRefusal: Bool) {
@@ -31,28 +32,33 @@ public struct TunnelFault: Equatable, Sendable {
 }
 
 extension ProblemList {
+    private var upCommand: [String] {
+        ["up", "--detach", "--name", state.hostList?["cluster"]?.stringValue ?? "coterie"]
+    }
+
     var refusedLogins: [Problem] {
-        let cluster: String = state.hostList?["cluster"]?.stringValue ?? "coterie"
-        return tunnels.filter(\.isRefusal).map { fault in
+        tunnels.filter(\.isRefusal).map { fault in
             Problem(
                 kind: .refusedLogin, object: ("Node", fault.to), source: .status,
                 message: "node \(fault.from) cannot log in to \(fault.to) through ssh", lastError: fault.reason,
                 remedy: "it is tried rarely, to avoid a ban; this command restores the keys, and tries at once",
-                command: ["up", "--detach", "--name", cluster])
+                command: upCommand)
         }
     }
 
     /// Adds ssh's reason to the problem of a node that others do not reach.
     func explainedByTunnels(_ problem: Problem) -> Problem {
         let name: String = problem.object.name
-        let faults: [TunnelFault] = tunnels.filter { !$0.isRefusal }
-        guard [.nodeDown, .nodeUnreachable].contains(problem.kind),
-            let fault = faults.first(where: { $0.to == name }) ?? faults.first(where: { $0.from == name })
-        else { return problem }
+        guard [.nodeDown, .nodeUnreachable].contains(problem.kind), state.hasTunnels else { return problem }
         var explained: Problem = problem
-        explained.lastError = (problem.lastError.map { $0 + "; " } ?? "") + "from \(fault.from): \(fault.reason)"
+        let faults: [TunnelFault] = tunnels.filter { !$0.isRefusal }
+        if let fault = faults.first(where: { $0.to == name }) ?? faults.first(where: { $0.from == name }) {
+            explained.lastError = (problem.lastError.map { $0 + "; " } ?? "") + "from \(fault.from): \(fault.reason)"
+        }
         if problem.kind == .nodeUnreachable {
-            explained.remedy = "let \(fault.from) reach the sshd of \(fault.to), or open the nodes' port between them"
+            explained.remedy =
+                "check its disk, and that one host of each pair reaches the other's sshd; this command restarts missing tunnels"
+            explained.command = upCommand
         }
         return explained
     }

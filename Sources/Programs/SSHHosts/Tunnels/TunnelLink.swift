@@ -9,9 +9,9 @@ final class TunnelLink {
     /// Raft's heartbeats wait behind bulk data for about this long, which is far less than an election timeout.
     private static let queueDelay: TimeSpan = .milliseconds(40)
     /// Ticks without a session, after which new streams are refused, and after which the open ones are reset. The second
-    /// limit exceeds the usual grace period, so the nodes decide by themselves when to give up.
+    /// limit is that of TCP's keepalive on a direct stream, on which nodes rely to give up.
     private static let outageLimits: (refusal: Int, reset: Int) = (
-        5 * TunnelService.ticksPerSecond, 120 * TunnelService.ticksPerSecond
+        5 * TunnelService.ticksPerSecond, 60 * TunnelService.ticksPerSecond
     )
     private static let confirmBytes: Int = 1 << 20
 

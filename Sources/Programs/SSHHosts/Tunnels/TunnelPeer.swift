@@ -44,11 +44,11 @@ final class TunnelPeer {
     func fault(from name: String) -> TunnelFault? {
         guard let listing, plan.wantsSession, !link.isOpen else { return nil }
         if let failure = plan.failure {
-            return TunnelFault(from: name, to: listing.name, reason: failure.reason, isRefusal: failure.kind != .other)
+            return TunnelFault(from: name, to: listing.name, reason: failure.reason, isRefusal: failure.kind == .denied)
         }
         guard endpoints.isEmpty else { return nil }
         let obstacle: String = listing.host.obstacle.isEmpty ? "its sshd has no other address" : listing.host.obstacle
-        return TunnelFault(from: name, to: listing.name, reason: obstacle, isRefusal: false)
+        return TunnelFault(from: name, to: listing.name, reason: "on \(listing.name): \(obstacle)", isRefusal: false)
     }
 
     /// The address to which streams are to go through the link.
