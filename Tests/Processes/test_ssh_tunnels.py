@@ -45,6 +45,11 @@ for line in sys.stdin:
     c.sendall(data)
     print(c.recv(len(data), socket.MSG_WAITALL) == data, flush=True)
 """
+SLOW_CALLS = """
+import coterie, time
+with coterie.Executor(cluster="ssh://lab1,ssh://lab2") as pool:
+    for number in pool.map(lambda n: time.sleep(5) or n, range(12)): print(number, flush=True)
+"""
 #: Speaks the tunnel's protocol, asks for another port, and then talks as only a node's stream port understands.
 ASK_FOR_PORT = """
 import json, struct, subprocess, sys
@@ -67,8 +72,8 @@ send(3, 1, b"coterie-datagrams\\n" + frame(1, 0, b"127.0.0.1:9"))
 print("accepted" if await_frame(3) == frame(2, 0, b"") else "another port")
 ssh.stdin.close(); ssh.wait()
 """
-#: Each attempt leaves a line, and the shard then waits for the test.
-WAITING = "echo $COTERIE_SHARD $COTERIE_NODE >>/home/ada/began; until test -e /home/ada/go; do sleep 0.2; done; echo $COTERIE_SHARD"
+#: Each attempt leaves a line, and then waits for the test. A shard has no grace period in its first second.
+WAITING = "cd /home/ada; echo $COTERIE_SHARD $COTERIE_NODE >>began; sleep 3; echo >>settled; until test -e go; do sleep 0.2; done; echo $COTERIE_SHARD"
 
 
 def cluster_lines(host):
@@ -126,7 +131,7 @@ def firewall_three(desk, hosts):
 def break_tunnels_under_work(desk, hosts, ports, service):
     """No shard starts a second time, and a connection to a Service stays open. The desk takes no part."""
     job = desk.run(f"coterie scatter --detach --index 6 --parallel 6 --leaf {shlex.quote(WAITING)}").strip()
-    until("all shards run", lambda: len(desk.attempt("cat began").stdout.splitlines()) == 6, 120)
+    until("all shards run", lambda: len(desk.attempt("cat settled").stdout.splitlines()) == 6, 120)
     began = desk.run("cat began")
     assert len({line.split()[1] for line in began.splitlines()}) == len(hosts)
     power_off(desk)
@@ -186,6 +191,9 @@ def test_a_worker_behind_address_translation(programs):
     """The servers have open ports, and use no ssh between them."""
     with machines(programs, "lab1", "lab2", "lab3", "labgate") as (desk, *hosts, gate):
         hide(hosts[2], gate, desk)
+        for host in hosts:
+            host.run(PRIVATE_CRON, "root")
+            start_cron(host)
         desk.run("coterie up --detach --hosts lab1,lab2 --cores 2 --login-env")
         assert desk.json("coterie up --detach --workers lab3 --through-ssh --cores 2")["throughSsh"]
         service = start_service(desk, "lab3", "lab2")
@@ -194,8 +202,21 @@ def test_a_worker_behind_address_translation(programs):
         desk.run(AGAIN + " --unset through-ssh", code=1, says=["--through-ssh stays, because"])
         break_tunnels_under_work(desk, hosts, (22, 22, 22), service)
 
-        desk.run("coterie delete pod server client && coterie remove lab3")
+        desk.run("coterie delete pod server client")
+        power_off(hosts[2])
+        desk.run(README_JOB)
+        start_cron(hosts[2])
+        until("the worker is back", lambda: len(alive(hosts[0])) == len(hosts), 120)
+        desk.run("coterie remove lab2")
         assert len(cluster_lines(desk)) == 2
+        for host in (desk, *hosts):
+            power_off(host)
+        for host in hosts:
+            start_cron(host)
+        until("the cluster is back", lambda: alive(hosts[0]) == ["lab1", "lab3"], 120)
+        hosts[2].run(elsewhere("host") + README_JOB.replace("--strict", "--strict --on kubernetes.io/hostname=lab3"))
+
+        desk.run("coterie remove lab3")
         assert not desk.json(AGAIN + " --unset through-ssh")["throughSsh"]
         assert cluster_lines(desk) == []
         desk.run(README_JOB)
@@ -219,7 +240,8 @@ def test_the_key_reaches_only_the_stream_port(programs):
         assert "this host does not have that node" in desk.run(f"{ssh} lab2")
         assert desk.run(python(ASK_FOR_PORT, console, *shlex.split(ssh), "lab1")) == "accepted\n"
         secret = key.splitlines()[2]
-        assert secret not in desk.attempt("coterie get configmap coterie:hosts -o json; cat .local/state/coterie/hosts/*").stdout
+        assert secret not in desk.run("cat .local/state/coterie/hosts/*")
+        desk.run("coterie get configmap coterie:hosts -o json", code=4)
 
 
 def test_up_names_the_pair_and_leaves_nothing(programs):
@@ -254,7 +276,8 @@ def test_a_refused_login_is_rare_and_explained(programs):
         refusal = until("a third node tells the reason", lambda: problems(hosts[0]).get("refusedLogin"))
         assert "Permission denied (publickey" in refusal["lastError"]
         until("the link counts as bad", lambda: "nodeUnreachable" in problems(hosts[0]), 120)
-        assert [host.run("cat /tmp/sshd.log", "root").count("Connection closed by authenticating user") for host in hosts[1:]] == [1, 1]
+        refusals = {host.run("cat /tmp/sshd.log", "root").count("Connection closed by authenticating user") for host in hosts[1:]}
+        assert refusals <= {1, 2}, "the second try comes after a minute"
         assert alive(hosts[0]) == ["lab1", "lab2", "lab3"]
         desk.run(refusal["command"])
         until("it is repaired", lambda: "refusedLogin" not in problems(hosts[0]))
@@ -298,6 +321,40 @@ def test_open_tcp_needs_no_ssh_between_the_hosts(programs):
         desk.run(PIPELINE)
         assert (alive(hosts[1]), problems(hosts[0])) == (["lab1", "lab2"], {})
         desk.run(AGAIN + " --unset through-ssh", code=1, says=["--through-ssh stays, because lab1 cannot reach"])
+
+
+@pytest.mark.long
+def test_python_leaves_a_host_whose_tunnels_are_cut(programs):
+    with machines(programs, "lab1", "lab2", "lab3") as (desk, *hosts):
+        for host in hosts:
+            admit_only(host, 22, REFUSE)
+        desk.run(UP)
+        with running(desk, python(SLOW_CALLS)) as client:
+            assert client.stdout.readline() == "0\n"
+            hosts[0].firewall(f"-I INPUT -s {hosts[1].address},{hosts[2].address} -j DROP")
+            began = time.monotonic()
+            assert client.stdout.read().split() == [str(number) for number in range(1, 12)]
+            print(f"{time.monotonic() - began:.0f} s")
+            assert client.wait() == 0
+
+
+@pytest.mark.long
+def test_a_killed_tunnel_process_ends_no_shard(programs):
+    """Its connections are reset, so other attempts may start. The first ones return, and the client reports no restart of them."""
+    with machines(programs, "lab1", "lab2", "lab3") as (desk, *hosts):
+        for host in hosts:
+            admit_only(host, 22, REFUSE)
+        desk.run(UP + " --login-env")
+        leaf = shlex.quote(WAITING + " $COTERIE_ATTEMPT")
+        with running(desk, f"coterie scatter --index 6 --parallel 6 --leaf {leaf} 2>&1") as client:
+            until("all shards run", lambda: len(desk.attempt("cat settled").stdout.splitlines()) == 6, 120)
+            for host in hosts:
+                host.run(f"kill -KILL $(cat {NODE}/data/tunnels/lock)")
+            until("the tunnels are back", lambda: sum(len(logins(host)) for host in hosts) == 3 and not problems(hosts[0]), 120)
+            desk.run("sleep 10; touch go")
+            said = client.stdout.read()
+        assert [line for line in said.splitlines() if not line.startswith("coterie: ")] == [f"{shard} 1" for shard in range(6)]
+        assert "more shard" not in said
 
 
 @pytest.mark.long
