@@ -33,7 +33,7 @@ def turn_on(cluster: "Cluster") -> None:
 
     path = ask("look", flags=[], worker=False, loginEnv=False)["path"]
     entries = [{"host": member["name"], "id": member["id"], "path": path} for member in members]
-    ask("keep", list={"cluster": "coterie", "mark": "test", "hosts": entries, "likeSshRevision": 1}, login=None, autostart=False)
+    ask("keep", list={"cluster": "coterie", "mark": "test", "hosts": entries, "likeSshRevision": 1}, login=None, autostart=False, tunnels=False)
     ask("awaitPlainNodes", nodes=[member["id"] for member in members])
     if cluster.client().run("scatter", "--index", "1", "--leaf", "id -u") != "0\n":
         raise Failure("jobs do not run as plain processes")
