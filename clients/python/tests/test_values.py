@@ -62,11 +62,13 @@ def test_150_calls_with_one_value_of_10_mb(local: LocalCluster, tmp_path: Path) 
         with coterie.Executor(2) as pool:
             futures = [pool.submit(change, data, index) for index in range(150)]
             assert [future.result() for future in futures] == [change(data[:150], index) for index in range(150)]
-        print(sum(sent) / len(data), int(re.search(r"VmHWM:\\s*(\\d+)", open("/proc/self/status").read())[1]) >> 10)
+        from coterie._shipping._environment import _client_files
+        code = sum(path.stat().st_size for path in _client_files().values())
+        print((sum(sent) - 2 * code) / len(data), int(re.search(r"VmHWM:\\s*(\\d+)", open("/proc/self/status").read())[1]) >> 10)
     """
     copies, mebibytes = map(float, local.script(tmp_path, script).split())
-    # Each of up to two jobs also gets the client's own code, of about 1 MB.
-    assert copies <= 1.3 and mebibytes <= 150
+    # The client's own code, which each of up to two jobs gets, is not counted.
+    assert copies <= 1.06 and mebibytes <= 150
 
 
 def test_later_values_keep_the_workers(cluster: coterie.Cluster) -> None:
