@@ -51,7 +51,8 @@ def test_150_calls_with_one_value_of_10_mb(local: LocalCluster, tmp_path: Path) 
         sent, call = [], Transport.call
 
         def count(self, method, path, body=b"", **options):
-            sent.append(getattr(body, "size", None) or len(body))
+            # A body's `size` includes the pieces that it only names, and it is sent again if one of those has just been removed.
+            sent.append(sum(map(len, body.chunks())) if hasattr(body, "chunks") else len(body))
             return call(self, method, path, body, **options)
 
         def change(data, index):
@@ -62,13 +63,15 @@ def test_150_calls_with_one_value_of_10_mb(local: LocalCluster, tmp_path: Path) 
         with coterie.Executor(2) as pool:
             futures = [pool.submit(change, data, index) for index in range(150)]
             assert [future.result() for future in futures] == [change(data[:150], index) for index in range(150)]
+        from coterie._files._archive import pack
         from coterie._shipping._environment import _client_files
-        code = sum(path.stat().st_size for path in _client_files().values())
+        with pack(_client_files()) as archive:
+            code = len(archive.read())
         print((sum(sent) - 2 * code) / len(data), int(re.search(r"VmHWM:\\s*(\\d+)", open("/proc/self/status").read())[1]) >> 10)
     """
     copies, mebibytes = map(float, local.script(tmp_path, script).split())
     # The client's own code, which each of up to two jobs gets, is not counted.
-    assert copies <= 1.06 and mebibytes <= 150
+    assert copies <= 1.05 and mebibytes <= 150
 
 
 def test_later_values_keep_the_workers(cluster: coterie.Cluster) -> None:
