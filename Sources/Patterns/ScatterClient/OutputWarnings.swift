@@ -71,7 +71,7 @@ package struct OutputWarnings {
         var ending: [UInt8] = []
         try await result.read(.standardError, range: max(0, size - 1_024)..<size) { ending += $0 }
         let doubt: ResultDoubt? = ResultDoubt(standardError: ending)
-        add(doubt?.warning(about: who))
+        add(doubt?.warning(about: who, on: result.head.node))
         return doubt != nil
     }
 }

@@ -47,12 +47,14 @@ public enum ResultDoubt: Sendable {
     }
 
     /// - Parameter who: such as `shard 3`.
-    public func warning(about who: String) -> String {
+    /// - Parameter node: where it ran, since often only one host lacks a program.
+    public func warning(about who: String, on node: String) -> String {
         switch self {
         case .killedProcesses: "\(who): \(AttemptFacts.killedProcessesNotice)"
         case .uncheckedAnswer: "\(who): \(ResultDoubt.uncheckedNotice)"
         case .missingProgram:
-            "\(who) succeeded, but its shell did not find a program, perhaps in a pipeline; see its standard error"
+            "\(who) succeeded, but its shell did not find a program on node \(node), so its result may be wrong; "
+                + "see its standard error"
         }
     }
 }

@@ -33,7 +33,8 @@ enum GatherReport {
     }
 
     static let shippingHint =
-        "a leaf has only the files that the job ships: add --workdir DIR, --file PATH or --files PATTERN"
+        "a leaf has only the programs of its host or image, and the files that the job ships: "
+        + "install the program there, or add --workdir DIR, --file PATH or --files PATTERN"
 
     /// The messages at the end of a job; none if every shard succeeded. Each text begins with the event, and indented
     /// lines follow.

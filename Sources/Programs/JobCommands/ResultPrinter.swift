@@ -42,8 +42,8 @@ final class ResultPrinter {
     /// Whether two shards have written a file of the same name. Cached here, because another thread uses the output
     /// folder while it installs files.
     private var hasClash = false
-    /// The shell of a shard did not find a program, perhaps within a pipeline that succeeded.
-    private var hasMissingProgram = false
+    /// The warning about the first result whose shell did not find a program, and the number of such results.
+    private var missingProgram: (warning: String, count: Int)?
 
     init(_ display: JobDisplay, line: ProgressLine) {
         self.display = display
@@ -85,7 +85,9 @@ final class ResultPrinter {
         if isMerged, let merged = try await results.merged() {
             headerWarning = results.headerWarning
             if merged.head.state == .done {
-                await show(try await merged.standardError(), of: "merge", on: merged.head.node)
+                let text: [UInt8] = try await merged.standardError()
+                await show(text, of: "merge", on: merged.head.node)
+                noteMissingProgram(in: text, of: "the merge", on: merged.head.node)
             }
             files.add(merge: merged.head)
             if let folder = display.folder {
@@ -134,8 +136,9 @@ final class ResultPrinter {
 
     /// Warnings about the result, such as unreturned files or a missing program.
     func warnings(_ job: ScatterJob) -> [String] {
-        let missingProgram: String? = hasMissingProgram && job.failures.isEmpty ? GatherReport.shippingHint : nil
-        return [headerWarning, folderWarning, files.warning(job: job.id), missingProgram].compactMap { $0 }
+        let missing: String? = missingProgram.map { $0.warning + ($0.count > 1 ? " (\($0.count) such results)" : "") }
+        let remedy: String? = missing != nil && job.failures.isEmpty ? GatherReport.shippingHint : nil
+        return [headerWarning, folderWarning, files.warning(job: job.id), missing, remedy].compactMap { $0 }
             + job.warnings
     }
 
@@ -201,12 +204,18 @@ final class ResultPrinter {
                 try await flush()
                 await show(text, of: "shard \(head.shard)", on: head.node)
             }
-            hasMissingProgram = hasMissingProgram || ResultDoubt(standardError: text) == .missingProgram
+            if head.state == .done { noteMissingProgram(in: text, of: head.name, on: head.node) }
         }
         files.add(head)
         guard let delivery else { return }
         try await delivery.add(result)
         hasClash = clash != nil
+    }
+
+    private func noteMissingProgram(in standardError: [UInt8], of who: String, on node: String) {
+        guard ResultDoubt(standardError: standardError) == .missingProgram else { return }
+        let warning: String = missingProgram?.warning ?? ResultDoubt.missingProgram.warning(about: who, on: node)
+        missingProgram = (warning, (missingProgram?.count ?? 0) + 1)
     }
 
     private func show(_ standardError: [UInt8], of part: String, on node: String) async {

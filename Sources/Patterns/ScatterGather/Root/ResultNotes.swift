@@ -36,7 +36,7 @@ final class ResultNotes {
                     labelled: OutputWarnings.discarded(head, by: shard.name)))
         }
         if let doubt = body.flatMap({ doubt(head, $0) }), doubts.insert(doubt).inserted {
-            unsent.warnings.append(StageWarning(about: shard, doubt.warning))
+            unsent.warnings.append(StageWarning(about: shard) { doubt.warning(about: $0, on: head.node) })
         }
     }
 
@@ -49,7 +49,7 @@ final class ResultNotes {
         if !head.facts.leftover.isEmpty {
             add("the merge left files that were discarded", OutputWarnings.discarded(head, by: "the merge"))
         }
-        if let doubt = doubt(head, body) { add(doubt.warning(about: "the merge"), "") }
+        if let doubt = doubt(head, body) { add(doubt.warning(about: "the merge", on: head.node), "") }
     }
 
     /// Call this before the results are committed, so that no successor of this root lacks their notes.
