@@ -20,6 +20,9 @@ extension Membership {
             applySuspect(
                 subject, incarnation: incarnation, accuser: accuser, evidence: evidence, from: sender, at: source,
                 now: now)
+        case .dead(let subject, let incarnation, let accuser, .silence)
+        where doubtsDeath(of: subject, incarnation: incarnation, toldBy: sender, now: now):
+            suspect(subject, accuser: accuser, evidence: .silence, now: now)
         case .dead(let subject, let incarnation, let accuser, let evidence):
             applyDead(
                 subject, incarnation: incarnation, accuser: accuser, evidence: evidence, from: sender, at: source,
@@ -28,6 +31,15 @@ extension Membership {
             applyLeft(subject, incarnation: incarnation, from: sender, at: source, now: now)
         case .want(let subject): answer(want: subject, to: sender, at: source)
         }
+    }
+
+    /// A node that was cut off returns with the view that everybody else is dead. Its word only makes a member suspect, so
+    /// that the member can refute before its pods are moved.
+    private func doubtsDeath(of short: UInt64, incarnation: UInt64, toldBy sender: UInt64, now: MonotonicTime) -> Bool {
+        guard sender != short, let subject = peer(short)?.member, subject.state.isPresent,
+            subject.incarnation == incarnation, let teller = peer(sender)
+        else { return false }
+        return !teller.member.state.isPresent || teller.returned.map { now - $0 < options.suspicionCeiling } == true
     }
 
     /// Whether an honest member can have reached this incarnation, see ``incarnationJump``. Counts refusals.
@@ -143,7 +155,10 @@ extension Membership {
         if member.state.isPresent {
             digest ^= Membership.digestPart(member.id.short, member.incarnation)
             presentCount += 1
-            if !old.state.isPresent { insertIntoProbeOrder(member.id.short) }
+            if !old.state.isPresent {
+                insertIntoProbeOrder(member.id.short)
+                peers[index].returned = now
+            }
         } else {
             nextReap = min(nextReap, now + options.reapAfter)
             if member.state == .dead && nextDeadRetry == .distantFuture {

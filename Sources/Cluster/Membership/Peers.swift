@@ -10,6 +10,8 @@ extension Membership {
         var proof: Proof?
         /// When the last datagram from this peer arrived.
         var heard: MonotonicTime
+        /// When the peer last came back after this node had it as dead or gone.
+        var returned: MonotonicTime?
         /// Datagrams between the peer and this node get lost, while streams work: see Membership+Streams.swift.
         var needsStream = false
         /// When this node last pinged the peer on behalf of another node without getting an answer.

@@ -52,6 +52,22 @@ import Testing
         #expect(sent.contains { if case .summary = $0.1.body { $0.to == 1 } else { false } })
     }
 
+    @Test(arguments: [false, true]) func aNodeThatWasCutOffKillsNobodyWithItsView(hasRefuted: Bool) {
+        func death(of short: UInt64, by accuser: UInt64, _ evidence: Evidence = .silence) -> Record {
+            .dead(subject: short, incarnation: 1, accuser: accuser, evidence: evidence)
+        }
+        var bench = bench(knowing: 5)
+        bench.receive(from: 2, [death(of: 1, by: 2)])
+        #expect(bench.state(1) == .dead)
+        if hasRefuted { bench.receive(from: 1, [Bench.alive(1, 2)]) }
+        bench.receive(from: 1, [death(of: 2, by: 1), death(of: 3, by: 1), death(of: 4, by: 1, .refused)])
+        #expect([2, 3, 4].map(bench.state) == [.suspect, .suspect, .dead])
+        bench.receive(from: 2, [Bench.alive(2, 2)])
+        #expect(bench.state(2) == .alive)
+        bench.advance(bench.core.options.suspicionCeiling)
+        #expect(bench.state(3) == .dead, "without a refutation")
+    }
+
     @Test func aPingIsAckedToWhereItCameFrom() throws {
         var bench = bench(knowing: 2)
         bench.receive(.ping(sequence: 9), from: 2)
