@@ -339,6 +339,34 @@ def test_python_leaves_a_host_whose_tunnels_are_cut(programs):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("passes_udp", [True, False])
+def test_a_link_that_returns_only_briefly_ends_no_shard(programs, passes_udp):
+    """The outages together are far longer than the grace period. The returning host also costs no other its root."""
+    with machines(programs, "lab1", "lab2", "lab3") as (desk, *hosts):
+        for host in hosts:
+            admit_only(host, 22, tracks_udp=passes_udp)
+        # Work stays on a lost host anyway unless the others have room for it.
+        desk.run(UP.replace("--cores 2", "--cores 6") + " --login-env")
+        desk.run(f"coterie scatter --detach --name job --index 6 --parallel 6 --leaf {shlex.quote(WAITING)}")
+        until("all shards run", lambda: len(desk.attempt("cat settled").stdout.splitlines()) == 6, 120)
+        began = desk.run("cat began")
+        root = desk.run("coterie get pod gather-job-root").split()
+        victim, witness, _ = sorted(hosts, key=lambda host: host.name not in root)
+        assert victim.name in began
+        for _ in range(4):
+            run("ip", "link", "set", f"port{victim.pid}", "down")
+            time.sleep(40)
+            run("ip", "link", "set", f"port{victim.pid}", "up")
+            time.sleep(5)
+        until("all nodes are back", lambda: len(alive(witness)) == len(hosts) and not problems(witness), 120)
+        events = witness.run(elsewhere("host") + "coterie events")
+        desk.run("touch go")
+        assert desk.run("coterie gather result job") == "0\n1\n2\n3\n4\n5\n"
+        assert desk.run("cat began") == began, events
+        assert [line for line in events.splitlines() if ("pod.evict" in line or "member.dead" in line) and victim.name not in line] == []
+
+
+@pytest.mark.long
 def test_a_killed_tunnel_process_ends_no_shard(programs):
     """Its connections are reset, so other attempts may start. The first ones return, and the client reports no restart of them."""
     with machines(programs, "lab1", "lab2", "lab3") as (desk, *hosts):

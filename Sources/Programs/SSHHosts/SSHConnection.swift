@@ -55,6 +55,8 @@ final class SSHConnection {
         hasWrongHostKey || complains(of: ["Permission denied", "Too many authentication failures"])
     }
     var hasWrongHostKey: Bool { complains(of: ["Host key verification failed"]) }
+    /// Whether no TCP connection came about, and the host has not refused one either.
+    var wasUnreachable: Bool { complains(of: ["connect to host"]) && !complains(of: ["Connection refused"]) }
 
     /// Whether sshd has closed the connection before the authentication, as it does beyond `MaxStartups`.
     private var wasDropped: Bool {

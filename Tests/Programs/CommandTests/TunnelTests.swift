@@ -7,8 +7,9 @@ import Wire
 
 @Suite struct TunnelPlanTests {
     /// The seconds at which a host logs in during an hour, if each login fails at once.
-    func logins(failing kind: TunnelPlan.Failure.Kind, endpoints: Int) -> [Double] {
+    func logins(failing kind: TunnelPlan.Failure.Kind, endpoints: Int, afterSession: Bool = false) -> [Double] {
         var plan = TunnelPlan()
+        if afterSession { plan.follow(isOpen: true, now: .zero) }
         var times: [Double] = []
         for tick in 0..<18_000 {
             let now = MonotonicTime.zero + .milliseconds(Int64(tick) * 200)
@@ -36,6 +37,15 @@ import Wire
         #expect(times[1] < 1)
         #expect(most(of: times.filter { $0 > 20 }, within: 30) <= 4)
         #expect(zip(times, times.dropFirst()).allSatisfy { $1 - $0 < 31 })
+    }
+
+    @Test func aLinkThatHasJustFailedIsTriedEverySecond() {
+        let times = logins(failing: .unreachable, endpoints: 1, afterSession: true)
+        #expect(zip(times, times.dropFirst()).allSatisfy { $0 >= 120 || $1 - $0 < 1.1 } && times[0] <= 1)
+        #expect(most(of: times.filter { $0 > 300 }, within: 60) <= 2)
+        // A host that answers may count the connections, and one that has never had a session may be off for good.
+        #expect(most(of: logins(failing: .other, endpoints: 1, afterSession: true), within: 30) <= 6)
+        #expect(logins(failing: .unreachable, endpoints: 2) == logins(failing: .other, endpoints: 2))
     }
 
     @Test func aBrokenSessionIsReplacedAtOnceUnlessAllBreak() throws {

@@ -39,7 +39,12 @@ final class TunnelLogin {
             ssh?.cancel()
             ssh?.closePipes()
             let kind: TunnelPlan.Failure.Kind =
-                ssh?.hasWrongHostKey == true ? .wrongHostKey : ssh?.wasRefused == true ? .denied : .other
+                switch ssh {
+                case let ssh? where ssh.hasWrongHostKey: .wrongHostKey
+                case let ssh? where ssh.wasRefused: .denied
+                case let ssh? where ssh.wasUnreachable: .unreachable
+                default: .other
+                }
             let reason: String =
                 kind == .wrongHostKey
                 ? "Host key verification failed at \(endpoint.host) port \(endpoint.port)" : error.message

@@ -17,11 +17,22 @@ struct TunnelPlan {
             case denied
             /// Another machine may have that address, as seen from here.
             case wrongHostKey
+            /// The host has not answered, or there is no route to it.
+            case unreachable
             case other
         }
 
         var kind: Kind
         var reason: String
+    }
+
+    /// One pass over the endpoints of the other host.
+    private struct Round {
+        /// The endpoints that remain to be tried.
+        var left: [Int] = []
+        /// The most telling failure so far.
+        var failure: Failure?
+        var hasReachedHost: Bool = false
     }
 
     private static let probePauses: (direct: TimeSpan, tunnelled: TimeSpan) = (.seconds(5), .seconds(30))
@@ -34,6 +45,9 @@ struct TunnelPlan {
     /// `ufw limit` admits five connections in 30 seconds, so the first quick tries must soon become slower than that.
     private static let pauses: [TimeSpan] =
         [.milliseconds(500), .seconds(2), .seconds(4)] + Array(repeating: .seconds(8), count: 15) + [.seconds(30)]
+    /// For this long after a session, an unreachable host is tried without growing pauses, which no limit of the host can
+    /// count. A flapping link may return for only a few seconds, and work on the host ends unless a session uses those.
+    private static let eagerLogins: (time: TimeSpan, pause: TimeSpan) = (.seconds(120), .seconds(1))
     /// A session that ends sooner counts as a failed login, so that a host that drops each is not dialled in a loop.
     private static let soundSessionTime: TimeSpan = .seconds(10)
 
@@ -45,11 +59,12 @@ struct TunnelPlan {
     private var nextProbe: MonotonicTime = .zero
     private var nextRound: MonotonicTime = .zero
     private var failedRounds: Int = 0
+    private var eagerRounds: Int = 0
+    private var eagerUntil: MonotonicTime = .zero
     private var refusals: Int = 0
     private var firstEndpoint: Int = 0
     private var provenEndpoint: Int?
-    /// The endpoints that remain to be tried in this round, and its most telling failure so far.
-    private var round: (left: [Int], failure: Failure?) = ([], nil)
+    private var round: Round = Round()
     private var distrusted: [Int: MonotonicTime] = [:]
     private var openSince: MonotonicTime?
 
@@ -85,7 +100,7 @@ struct TunnelPlan {
 
     /// `up` may have repaired something, and waits for the outcome.
     mutating func retryNow() {
-        (failure, nextRound, failedRounds, refusals, distrusted, round) = (nil, .zero, 0, 0, [:], ([], nil))
+        (failure, nextRound, failedRounds, refusals, distrusted, round) = (nil, .zero, 0, 0, [:], Round())
         if nextProbe != .distantFuture { nextProbe = .zero }
     }
 
@@ -93,11 +108,12 @@ struct TunnelPlan {
     mutating func follow(isOpen: Bool, now: MonotonicTime) {
         if isOpen {
             openSince = openSince ?? now
-            round = ([], nil)
+            round = Round()
             if failure?.kind != .denied { failure = nil }
             return
         }
         guard let since = openSince.take() else { return }
+        (eagerRounds, eagerUntil) = (0, now + TunnelPlan.eagerLogins.time)
         if now - since >= TunnelPlan.soundSessionTime { failedRounds = 0 }
         let pause: TimeSpan = failedRounds == 0 ? .zero : nextPause
         let next: MonotonicTime = now + pause + (provenEndpoint == nil ? TunnelPlan.headStart : .zero)
@@ -113,29 +129,36 @@ struct TunnelPlan {
         round.left.removeAll { $0 >= count }
         if round.left.isEmpty {
             let all: [Int] = (0..<count).map { (firstEndpoint + $0) % count }
-            round = (all.filter { distrusted[$0] ?? .zero <= now }, nil)
+            round = Round(left: all.filter { distrusted[$0] ?? .zero <= now })
         }
         return round.left.isEmpty ? nil : round.left.removeFirst()
     }
 
     mutating func loggedIn(at endpoint: Int) {
-        (firstEndpoint, provenEndpoint, refusals, failure, round) = (endpoint, endpoint, 0, nil, ([], nil))
+        (firstEndpoint, provenEndpoint, refusals, failure, round) = (endpoint, endpoint, 0, nil, Round())
     }
 
     mutating func loginFailed(at endpoint: Int, _ found: Failure, now: MonotonicTime) {
         let refusalPause: TimeSpan = TunnelPlan.refusalPauses[min(refusals, TunnelPlan.refusalPauses.count - 1)]
         if found.kind == .denied {
             // Several endpoints usually lead to one sshd, so the next has to wait as well.
-            (failure, round, nextRound, firstEndpoint) = (found, ([], nil), now + refusalPause, endpoint + 1)
+            (failure, round, nextRound, firstEndpoint) = (found, Round(), now + refusalPause, endpoint + 1)
             refusals += 1
             return
         }
         if found.kind == .wrongHostKey { distrusted[endpoint] = now + TunnelPlan.refusalPauses[1] }
         if round.failure == nil || found.kind == .wrongHostKey && provenEndpoint == nil { round.failure = found }
         // An endpoint that has worked is the likely one, so the others get only every fourth round.
-        if endpoint == provenEndpoint, found.kind == .other, failedRounds % 4 != 0 { round.left = [] }
+        if endpoint == provenEndpoint, found.kind != .wrongHostKey, (failedRounds + eagerRounds) % 4 != 0 {
+            round.left = []
+        }
+        round.hasReachedHost = round.hasReachedHost || found.kind != .unreachable
         guard round.left.isEmpty else { return }
         failure = round.failure
+        if !round.hasReachedHost, now < eagerUntil {
+            eagerRounds += 1
+            return nextRound = now + TunnelPlan.eagerLogins.pause
+        }
         failedRounds += 1
         nextRound = now + nextPause
     }
