@@ -155,6 +155,14 @@ def test_a_strict_shard_starts_over_rather_than_lose_output(new_cluster):
         assert (done.returncode, done.stdout) == (0, "early\nlate\n") and done.stderr.count("cannot continue") == 1, done.stderr
 
 
+def test_a_strict_shard_is_warned_only_if_it_saves_after_output(new_cluster):
+    with new_cluster(1) as cluster:
+        done = scatter(cluster.client(), f"{SAVE}; sleep 1; echo result; sleep 1", "--strict")
+        assert (done.returncode, done.stdout, done.stderr) == (0, "result\n", "")
+        done = scatter(cluster.client(), f"echo early; {SAVE}; sleep 1; {SAVE}; sleep 1", "--strict")
+        assert (done.returncode, done.stderr.count("cannot continue")) == (0, 1), done.stderr
+
+
 @pytest.mark.parametrize("which", [(), ("--shard=0",)], ids=["job", "shard"])
 def test_a_fetch_after_a_cancellation_waits_for_the_last_version(new_cluster, which):
     with plain(new_cluster) as cluster:

@@ -73,6 +73,8 @@ public struct CheckpointMachine: Sendable {
 
     /// After the command's end, a newer file has the remaining time to itself.
     public var wantsUpload: Bool { stage == .uploading && !(hasEnded && hasNewFile) }
+    /// See ``StoredCheckpoint/followsOutput``.
+    public var followsOutput: Bool { report.followsOutput }
     private var isFenced: Bool { fencedAttempt == attempt.number }
 
     // MARK: - Before the command starts

@@ -170,10 +170,11 @@ final class CheckpointKeeper {
         if let file = watch.look(isLast: isLast, now: loop.now) {
             newest = file
             machine.renamed()
+            // Output after the last version is the result, which a sound program writes too.
+            if machine.followsOutput, leaf.handle.job.spec.strict { warn(CheckpointKeeper.strictWarning) }
         }
         if newest != nil, hasOutput() {
             machine.wroteOutput()
-            if leaf.handle.job.spec.strict { warn(CheckpointKeeper.strictWarning) }
             hasOutput = { false }
         }
     }
