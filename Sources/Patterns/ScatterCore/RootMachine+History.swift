@@ -188,7 +188,7 @@ extension RootMachine {
     /// The root was told to exit. The logs of the running attempts would be lost, and their leaves may be stopping too.
     public mutating func saveLogs(now: MonotonicTime) {
         let running: [SlowAttempt] = notes.open.values.map {
-            excused($0.attempt, "it was stopped together with the job's root, as in a drain", now: now)
+            excused($0.attempt, "it did not continue after the job's root was stopped, as in a drain", now: now)
         }
         notes.unsent += running.sorted { ($0.shard, $0.number) < ($1.shard, $1.number) }
         sendNotes()

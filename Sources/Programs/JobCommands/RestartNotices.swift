@@ -41,7 +41,7 @@ final class RestartNotices {
         // An attempt that has returned with its leaf is counted, but has no record of a restart any more.
         let restarted: Int = history?.omitted == 0 ? new.count : count - known
         guard case let others = restarted - named.count, others > 0 else { return }
-        say("\(others) more \(others == 1 ? "shard starts" : "shards start") over; see: coterie gather shards \(id)")
+        say("\(others) more \(others == 1 ? "shard starts" : "shards start") again; see: coterie gather shards \(id)")
     }
 
     func report(_ job: JSONValue, isStage: Bool = false) {
