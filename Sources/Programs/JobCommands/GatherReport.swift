@@ -1,5 +1,6 @@
 // Messages for people about a scatter-gather job (a *gather* in commands): how it ended, which shards failed with their
 // last output, and why it waits.
+import CommandKit
 import Model
 import ScatterClient
 import ScatterCore
@@ -35,6 +36,16 @@ enum GatherReport {
     static let shippingHint =
         "a leaf has only the programs of its host or image, and the files that the job ships: "
         + "install the program there, or add --workdir DIR, --file PATH or --files PATTERN"
+
+    /// Conda's packages need the libraries and the interpreter of their environment.
+    private static var packagesRemedy: String {
+        guard environment("VIRTUAL_ENV") == nil, environment("CONDA_PREFIX") != nil else {
+            return "to ship those of the active virtual environment, add: "
+                + "--file $VIRTUAL_ENV/lib/python3*/site-packages --env PYTHONPATH=site-packages"
+        }
+        return "to ship the active conda environment, add --file $CONDA_PREFIX, and run NAME/bin/python, "
+            + "where NAME is the last part of that path"
+    }
 
     /// The messages at the end of a job; none if every shard succeeded. Each text begins with the event, and indented
     /// lines follow.
@@ -106,9 +117,7 @@ enum GatherReport {
             texts.append(shippingHint)
         }
         if failures.contains(where: { $0.standardError.contains("ModuleNotFoundError: ") }) {
-            texts.append(
-                "a leaf has only its host's Python packages; to ship those of the active virtual environment, add: "
-                    + "--file $VIRTUAL_ENV/lib/python3*/site-packages --env PYTHONPATH=site-packages")
+            texts.append("a leaf has only its host's Python packages; " + packagesRemedy)
         }
         if isCut { texts.append("all that is kept of what failed: coterie gather logs \(id)") }
         return texts
