@@ -115,6 +115,7 @@ def small_job(rng, oddity, fault):
         settings.add(rng, result)
         if result.can_print_more and not result.tree.entries and rng.random() < 0.1:
             settings.run_here(result)
+        settings.add_checkpoint(rng, result)
     if not result.options.get("streamLeaf") and oddity in STRICT_ODDITIES and rng.random() < STRICT_SHARE:
         make_strict(rng, result, is_plain=not oddity and fault == "none")
     result.leaf = "export LC_ALL=C; " + result.leaf

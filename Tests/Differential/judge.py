@@ -61,6 +61,8 @@ def ambiguity(job, fault, decompresses, reference):
         return Ambiguity("the last record is incomplete", "last record", doubt)
     if may_refuse_header(job, reference) and has_apparent_header(reference.results):
         return Ambiguity("all results of a strict job begin with the same words", "may be a repeated header", REFUSAL)
+    if "strict" in options and job.returns_files and not reference.results and not reference.failures:
+        return Ambiguity("a strict job without shards returns no file", "no file", REFUSAL_OR_SUCCESS)
     if reference.discarded:
         return Ambiguity("the leaf writes a file that is discarded", "|".join(map(re.escape, reference.discarded)), WARNING)
     if source and source.header and "outputHeader" not in options:

@@ -137,7 +137,7 @@ def digest(*values):
 
 
 def cache_keys(job, parts, project, shipped):
-    options = [job.options.get(name) for name in ("setup", "shell", "strict", "tagged", "okExit", "env", "cpus", "gpus", "on", "template")]
+    options = [job.options.get(name) for name in ("setup", "shell", "strict", "tagged", "okExit", "env", "cpus", "gpus", "on", "template", "checkpoint")]
     context = digest(job.has_second_credential, job.leaf, options, described(shipped, project))
     for number, (stdin, arguments, variables) in enumerate(parts):
         files = described(own_files(job, arguments, variables, project), project)

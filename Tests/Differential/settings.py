@@ -32,6 +32,12 @@ def add(rng, job):
     job.has_second_credential = rng.random() < 0.25
 
 
+def add_checkpoint(rng, job):
+    """The leaf saves nothing, so the option must not change its result. The manual refuses it beside three others."""
+    if rng.random() < 2 * SHARE and not job.options.keys() & {"hedge", "here", "streamLeaf"}:
+        job.options["checkpoint"] = "progress"
+
+
 def run_here(job):
     """Only the second credential has an account."""
     job.options["here"], job.has_second_credential = True, True
