@@ -47,6 +47,8 @@ final class SimulatedLeaf {
     /// Whether the program's current shard occupies a slot (one of the cores that the node grants to leaves). That is
     /// so if the shard started while the leaf was connected to its node's slot service.
     var usesSlot: Bool = false
+    /// Whether the shard that waits for the root's record got its turn before that connection was made.
+    var hasTurnWithoutSlot: Bool = false
     /// The time for which the leaf has held a slot without work.
     var idleInSlot: TimeSpan = .zero
 
@@ -167,6 +169,7 @@ extension World {
         guard isAlive(leaf) else { return }
         input(&leaf.machine, hosts[leaf.place.host].localTime(now))
         while let effect = leaf.machine.nextEffect() { try carryOut(effect, of: leaf) }
+        if !leaf.machine.awaitsRecord { leaf.hasTurnWithoutSlot = false }
     }
 
     private func endTurn(of leaf: SimulatedLeaf) throws {

@@ -58,6 +58,7 @@ extension World {
                 if let leaf, let event { try world.change(leaf) { $0.slots(event, now: $1) } }
             }
             leaf.slots = (out, back)
+            leaf.hasTurnWithoutSlot = leaf.machine.awaitsRecord
             world.seat(leaf, of: job, asking: out, answering: back)
             try world.change(leaf) { $0.slots(.connected, now: $1) }
         }
@@ -178,7 +179,7 @@ extension World {
     func checkSlots(afterStartAt leaf: SimulatedLeaf) throws {
         leaf.idleInSlot = .zero
         try checkCrowd(on: leaf.place.host)
-        guard leaf.slots != nil, leaf.job?.spec.sharesSlots == true else { return }
+        guard leaf.slots != nil, !leaf.hasTurnWithoutSlot, leaf.job?.spec.sharesSlots == true else { return }
         leaf.usesSlot = true
         let weights: [Int] = scatter.leaves.compactMap {
             let isNeighbour: Bool = $0.place.host == leaf.place.host && $0.place.life == leaf.place.life
