@@ -62,6 +62,19 @@ def job_of(pool: coterie.Executor) -> str:
     return lane.job.id
 
 
+def test_an_attempt_from_a_past_outage_starts_no_new_one(connect: Connect, caplog: pytest.LogCaptureFixture) -> None:
+    """Its silence ends only after another request has been answered."""
+    transport, failures = connect()[1]._transport, Failures(30, waits_offline=True)
+    failures.add(transport.url, Unreached("noCluster", "timed out"), [transport.url], False, began := time.monotonic())
+    transport._report(failures, 30, began)
+    assert transport.is_offline
+    transport.call("GET", "/v1/version")
+    transport._report(failures, 30, began)
+    assert not transport.is_offline and len(caplog.messages) == 1
+    transport._report(failures, 30, time.monotonic())
+    assert transport.is_offline and len(caplog.messages) == 2
+
+
 @pytest.mark.long
 def test_readers_continue(connect: Connect, threads: ThreadPoolExecutor, caplog: pytest.LogCaptureFixture) -> None:
     link, linked = connect()

@@ -121,6 +121,8 @@ class _Shared:
     reminder_due: float = 0.0
     answered_at: float = -math.inf
     is_offline: bool = False
+    #: When the last outage of the network ended.
+    online_since: float = -math.inf
     is_closed: bool = False
 
 
@@ -305,7 +307,7 @@ class Transport:
             self._leave(url)
             if failures.is_final or failures.has_tried_all and is_overdue():
                 raise self._outage(failures)
-            self._report(failures, limit)
+            self._report(failures, limit, began)
             if failures.has_tried_all:
                 self.wait_limit.sleep(pause, progressed_at)
                 pause = min(2 * pause, 2 if failures.is_offline else 0.5)
@@ -332,7 +334,9 @@ class Transport:
             body, encodings = self._encoded(content, url, path)
             with self._session.connections.request(url, method, target, headers | encodings, body, silence, watch) as response:
                 if response.status != 401:  # The renewal may still wait for the network.
-                    shared.answered_at, shared.is_offline = time.monotonic(), False
+                    shared.answered_at = time.monotonic()
+                    if shared.is_offline:
+                        shared.online_since, shared.is_offline = shared.answered_at, False
                 shared.takes_gzip[url] = _ACCEPTS in response.headers
                 if response.status == 400 and "Content-Encoding" in encodings and not shared.takes_gzip[url]:
                     continue  # The node has returned to an earlier release.
@@ -376,12 +380,14 @@ class Transport:
             urls = self._shared.urls
             self._shared.url = urls[(urls.index(url) + 1) % len(urls)] if url in urls else urls[0]
 
-    def _report(self, failures: Failures, limit: float) -> None:
+    def _report(self, failures: Failures, limit: float, began: float) -> None:
+        """`began` is the start of the attempt that has failed. One from an outage that is over says nothing about the network now."""
         shared, now = self._shared, time.monotonic()
         if failures.is_offline:
             with self._session.lock:
-                was_offline, shared.is_offline = shared.is_offline, True
-            if not was_offline:
+                if is_new := not shared.is_offline and began >= shared.online_since:
+                    shared.is_offline = True
+            if is_new:
                 log.warning("coterie: waiting up to an hour for the network: %s", textwrap.shorten(self._outage(failures).message, 200))
         elif failures.spent is not None and _QUIET_SECONDS <= failures.spent < limit and now >= shared.reminder_due:
             shared.reminder_due = now + _REMINDER_SECONDS
