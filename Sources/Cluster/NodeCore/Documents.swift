@@ -135,7 +135,7 @@ extension NodeCore {
     }
 
     /// The nodes that cannot report on their pods, each with the reason.
-    private var silentNodes: [NodeID: String] {
+    var silentNodes: [NodeID: String] {
         var nodes: [NodeID: String] = [:]
         for id in reconciler.downSince.keys where fitness.outages.timeCutOff(id).elapsed >= options.silentNodeGrace {
             if membership.member(id)?.state.isPresent != true {

@@ -75,8 +75,10 @@ extension ProblemList {
         var seen: Set<[String]> = []
         return nodes.filter { $0.cause == .down }.flatMap { node in
             (shippers.pods[node.id] ?? []).compactMap { (pod: PodRecord) -> Problem? in
-                // A pod that is still in place may have outlived its agent.
-                if let present = state.scheduling.pod(named: pod.name), present.node == node.id, !present.isDoubted {
+                // A pod that is still in place may have outlived its agent. After the grace period it only has nowhere to go.
+                if let present = state.scheduling.pod(named: pod.name), present.node == node.id, !present.isDoubted,
+                    !silent.contains(node.id)
+                {
                     return nil
                 }
                 let object: (kind: String, name: String) = ProblemList.object(of: pod)

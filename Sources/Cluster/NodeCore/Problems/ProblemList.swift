@@ -35,6 +35,8 @@ struct ProblemList {
     /// The flows of all nodes that are in trouble.
     var flows: [FlowReport] = []
     var shippers: LogShippers = LogShippers()
+    /// The nodes whose pods show `NodeNotReporting`.
+    var silent: Set<NodeID> = []
     var workerProblems: [Problem] = []
     var tunnels: [TunnelFault] = []
 
@@ -76,7 +78,7 @@ extension NodeCore {
         let time = ProblemList.Time(wall: wallClock, log: presentLogTime, queue: queueTime)
         let list = ProblemList(
             state: state, nodes: nodeFaults(time), time: time, census: leafCensus, stores: stores, flows: flows,
-            shippers: shippers, workerProblems: workerProblems(time), tunnels: tunnels)
+            shippers: shippers, silent: Set(silentNodes.keys), workerProblems: workerProblems(time), tunnels: tunnels)
         return .success(list.document { AccessTable.verdict(on: .query($0), by: authority, state) == .allowed })
     }
 }
