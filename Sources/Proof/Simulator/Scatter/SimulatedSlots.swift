@@ -156,7 +156,8 @@ extension World {
         for (_, seat) in node.seats.sorted(by: { $0.key < $1.key })
         where seat.state == .holding && seat.leaf.running.isEmpty {
             // A leaf also holds its slot while the root records a start, and a recruited one during its setup.
-            guard !seat.leaf.machine.awaitsRecord, seat.leaf.isSetUp else { continue }
+            // One that is stopped meanwhile keeps it until it has ended, as it would with a running shard.
+            guard !seat.leaf.machine.awaitsRecord, seat.leaf.isSetUp, !seat.leaf.machine.isEnding else { continue }
             // A short pause can end a suspension before the host's clock runs again, and timers need that clock.
             guard hosts[i].localTime(now + .milliseconds(1)) > hosts[i].localTime(now) else { continue }
             seat.leaf.idleInSlot = seat.leaf.idleInSlot + elapsed
