@@ -49,6 +49,7 @@ struct ChangeNotes: Sendable {
 extension NodeCore {
     mutating func memberEvent(_ event: MemberEvent) {
         reconciler.memberChanged(event, now: now)
+        raftDatagrams.memberChanged(event, now: now)
         if event.member.workerImage != nil { reconciler.noteImages(of: membership.members, now: now) }
         fitness.reports = nil
         compareHistory(with: event.member)

@@ -7,6 +7,8 @@
 // - While datagrams between two nodes get lost, their stream loses packets too. Then every short message between the
 //   nodes is sent both as a datagram and on the stream, and the first copy to arrive counts. Raft tolerates duplicates
 //   and reordering.
+// - A peer whose address has just changed gets only heartbeats as datagrams. The address may be that of a clone, whose
+//   acknowledgements and votes must not count, and only a stream tells a clone from its original.
 //
 // This is the plain text of such a datagram, with little-endian integers. The first byte, 82, tells it from a gossip
 // datagram, which begins with a lower version number:
@@ -25,6 +27,8 @@ struct RaftDatagrams: Sendable {
     static let headerBytes = 10
     /// How long a lost datagram is remembered. At a loss of 10 %, several get lost in this time.
     static let lossMemory = TimeSpan.seconds(2)
+    /// How long a new address is in doubt. While a clone runs, it and its original keep taking the address from each other.
+    static let moveMemory: TimeSpan = .seconds(10)
 
     /// The state of the datagrams between this node and one peer.
     private struct Path {
@@ -54,6 +58,16 @@ struct RaftDatagrams: Sendable {
     }
 
     private var paths: [NodeID: Path] = [:]
+    private var addresses: [NodeID: (address: SocketAddress, doubtedUntil: MonotonicTime)] = [:]
+
+    mutating func memberChanged(_ event: MemberEvent, now: MonotonicTime) {
+        let member: Member = event.member
+        guard event.kind != .reaped else { return addresses[member.id] = nil }
+        guard let known = addresses[member.id] else { return addresses[member.id] = (member.address, .zero) }
+        if known.address != member.address { addresses[member.id] = (member.address, now + RaftDatagrams.moveMemory) }
+    }
+
+    func doubtsAddress(of peer: NodeID, now: MonotonicTime) -> Bool { now < addresses[peer]?.doubtedUntil ?? .zero }
 
     func ways(for message: RaftMessage, to peer: NodeID, now: MonotonicTime) -> Ways {
         let path = paths[peer] ?? Path()
@@ -150,7 +164,9 @@ extension NodeCore {
     private func needsStream(_ message: RaftMessage, to peer: NodeID) -> Bool {
         switch message {
         case .heartbeat, .heartbeatResponse: false
-        default: fitness.verdict.hasBadLink(between: options.id, and: peer)
+        default:
+            fitness.verdict.hasBadLink(between: options.id, and: peer)
+                || raftDatagrams.doubtsAddress(of: peer, now: now)
         }
     }
 

@@ -1,4 +1,5 @@
 import Consensus
+import Membership
 import Model
 import Testing
 
@@ -42,6 +43,34 @@ import Testing
         let before = trio.frames[.raft] ?? 0
         trio.run(.seconds(5))
         #expect((trio.frames[.raft] ?? 0) - before < 5)
+    }
+
+    @Test func noEntryReachesANewAddressWithoutAStream() throws {
+        var trio = try Trio()
+        let leader = try #require(trio.leader)
+        let follower = Trio.id((leader + 1) % 3)
+        /// The kinds of the leader's datagrams to the follower, right after some were lost.
+        func datagrams() -> [String] {
+            for way in [Trio.Way.datagrams, .none] {
+                trio.blocked = way
+                trio.run(.milliseconds(150))
+            }
+            var core = trio.cores[leader]
+            return [
+                ("heartbeat", RaftMessage.heartbeat(Heartbeat(term: 1, commit: 0, round: 1))),
+                ("append", .append(AppendEntries(term: 1, previous: .zero, commit: 0, entries: []))),
+            ].compactMap { name, message in
+                core.sendRaft(message, to: follower)
+                return core.takeEffects().contains { if case .datagram = $0 { true } else { false } } ? name : nil
+            }
+        }
+        #expect(datagrams() == ["heartbeat", "append"])
+        var clone = try #require(trio.cores[leader].membership.member(follower))
+        clone.address = .loopback(port: 4)
+        trio.cores[leader].memberEvent(MemberEvent(kind: .update, member: clone))
+        #expect(datagrams() == ["heartbeat"])
+        trio.run(RaftDatagrams.moveMemory)
+        #expect(datagrams() == ["heartbeat", "append"])
     }
 
     @Test func lostDatagramsMakeShortMessagesTravelBothWays() throws {
