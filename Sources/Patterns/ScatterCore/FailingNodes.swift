@@ -50,10 +50,16 @@ struct FailingNodes: Sendable {
     private(set) var working: Set<String> = []
     /// The strikes that make a node suspect. The number rises when sound nodes have strikes too.
     private(set) var limit: Int = FailingNodes.fewestStrikes
+    /// Whether a shard has succeeded after a strike on a sound node. A shard that fails everywhere raises ``limit`` too.
+    var isFlaky: Bool = false
     private(set) var lastStrike: MonotonicTime = .zero
 
     func isSuspect(_ node: String) -> Bool { !records.isEmpty && records[node]?.isSuspect == true }
     func isAtLimit(_ node: String) -> Bool { records[node]?.shards.count ?? 0 >= limit }
+    /// Whether the node has more strikes than chance explains. Those that make it suspect can be chance.
+    func isBeyondChance(_ record: Record) -> Bool {
+        record.count > limit || !isFlaky && record.succeededElsewhere > FailingNodes.fewestStrikes
+    }
     func longestStrike(on node: String) -> TimeSpan { records[node]?.longest ?? .zero }
     func workingTime(on node: String) -> TimeSpan { max(FailingNodes.shortestWork, longestStrike(on: node) * 2) }
 
@@ -84,6 +90,7 @@ struct FailingNodes: Sendable {
         // Strikes that end by themselves show how often this job fails on a sound node. Those of a lasting suspect
         // show only that the node was repaired.
         guard !record.hasLasted else { return }
+        if record.succeededElsewhere > 0 { isFlaky = true }
         limit = min(max(limit, FailingNodes.fewestStrikes + 2 * record.shards.count), FailingNodes.mostStrikes)
     }
 }

@@ -45,9 +45,8 @@ extension GatherMachine {
             }
             let worksOnlyElsewhere: Bool =
                 record.succeededElsewhere > 0 || record.hasLasted && !hasWorked(node) && counts.successful > 0
-            // The strikes that make a node suspect can be chance. It takes one more to say that it is at fault.
             let isClear: Bool =
-                (record.isSuspect || record.hasLasted) && record.count > failing.limit && worksOnlyElsewhere
+                (record.isSuspect || record.hasLasted) && failing.isBeyondChance(record) && worksOnlyElsewhere
             return isClear ? UnfitNode(node: node, reason: record.reason, isProven: true) : nil
         }
     }
@@ -81,6 +80,7 @@ extension GatherMachine {
 
     /// Call before the success is counted for its node.
     mutating func noteSuccess(of attempt: Attempt, on node: String) {
+        if shards[attempt.shard].avoid.contains(where: { $0.isStrike && hasWorked($0.node) }) { failing.isFlaky = true }
         guard !failing.records.isEmpty else { return }
         if !shards[attempt.shard].avoid.isEmpty { failing.succeeded(attempt.shard, on: node) }
         if failing.records[node] != nil || !hasSucceeded(node) { noteWork(of: attempt, on: node) }

@@ -131,6 +131,11 @@ private final class Sweep {
         #expect(sound.progress.failures.map(\.shard) == [broken] && sound.avoided == [] && sound.named == [])
     }
 
+    @Test(arguments: 0..<12) func aBrokenShardDoesNotHideAFailingHost(broken: Int) {
+        let job = Sweep(shards: 12, program: Sweep.program(.seconds(60)) { $0.node == "a" || $0.shard == broken }).run()
+        #expect(job.progress.failures.map(\.shard) == [broken] && job.named == ["a"])
+    }
+
     @Test(arguments: lengths, [0.0, 0.5]) func oneCrashLeavesNoHostOut(length: TimeSpan, share: Double) {
         var hasCrashed: Bool = false
         let job = Sweep(shards: 24) { run in
