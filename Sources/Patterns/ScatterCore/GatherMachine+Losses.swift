@@ -26,11 +26,14 @@ extension GatherMachine {
         if latest.state == .running { missingAttempts[shard] = latest }
     }
 
-    /// A leaf has reported an attempt from an earlier connection.
+    /// A leaf has reported an attempt from an earlier connection. One that follows the missing attempt shows that this
+    /// was lost, under a root that could no longer note it.
     /// - Parameter forgetsLosses: whether the attempt has outlived the shard's losses, so that they were those of
     ///   connections.
-    mutating func found(attemptOf shard: Int, forgetsLosses: Bool) {
-        if missingAttempts.removeValue(forKey: shard)?.isExcused == false, shards[shard].losses > 0 {
+    mutating func found(attemptOf shard: Int, number: Int, forgetsLosses: Bool) {
+        if let missing = missingAttempts.removeValue(forKey: shard), !missing.isExcused, number <= missing.number,
+            shards[shard].losses > 0
+        {
             shards[shard].losses -= 1
         }
         if forgetsLosses { shards[shard].losses = 0 }

@@ -72,7 +72,8 @@ extension RootMachine {
         }
         // A leaf that has made no progress for the grace period may lose each connection to its own result.
         plan.found(
-            attemptOf: shard, forgetsLosses: outages.contains(links[at].pod) && !outages.isOverdue(links[at].pod))
+            attemptOf: shard, number: number,
+            forgetsLosses: outages.contains(links[at].pod) && !outages.isOverdue(links[at].pod))
         begin(grant, now: now)
         attempts[grant.attempt]?.isAdopted = true
         send(.adopted(old, as: grant.attempt), to: leaf)

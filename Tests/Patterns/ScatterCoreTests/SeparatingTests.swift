@@ -115,6 +115,20 @@ private final class Container {
             node.bench.commits.isEmpty && node.bench.sent.contains { if case .adopted = $0 { true } else { false } })
     }
 
+    @Test(arguments: [0, 1]) func `an adopted successor does not undo a loss`(losses: Int) throws {
+        let node = Container()
+        for _ in 0..<2 { node.replaceRoot() }
+        let first = try #require(node.start())
+        node.replaceRoot()
+        let leaf = node.newLeaf()
+        node.bench.say(.offer(first, shard: 0, number: 1 + losses), from: leaf)
+        #expect(node.bench.sent.contains { if case .adopted = $0 { true } else { false } })
+        node.bench.change { $0.saveLogs(now: $1) }
+        node.commitNotes()
+        let latest = try #require(node.job.history.attempts.max { $0.number < $1.number })
+        #expect(latest.number == 1 + losses && latest.tally.losses == losses)
+    }
+
     @Test func `a crowded shard uses no retry until it has run alone, also under a new root`() throws {
         let node = Container(retries: 0)
         for limit in [nil, 4, 2, 1] as [Int?] {
