@@ -148,3 +148,11 @@ def test_a_first_connection_does_not_wait_for_the_network(programs):
         desk.run("coterie up --detach --hosts lab1")
         desk.firewall("-I OUTPUT -o eth0 -p tcp -j REJECT --reject-with tcp-reset")
         desk.run("coterie scatter --index 1 --leaf true", code=3, says=["check the network with: ssh lab1 true"])
+
+
+def test_a_closed_port_behind_the_relay_is_no_fault_of_the_network(programs):
+    """So it is for a moment after `down`, until the relay has noticed."""
+    with behind_a_jump_host(programs, "lab1") as (desk, _, [host]):
+        desk.run("coterie up --detach --hosts lab1 && coterie status")
+        host.firewall("-I INPUT -i lo -p tcp --dport 7630 -j REJECT --reject-with tcp-reset")
+        desk.run("coterie scatter --index 1 --leaf true", code=3, says=["start its nodes with: coterie up"])

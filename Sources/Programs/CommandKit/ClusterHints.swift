@@ -35,9 +35,7 @@ package enum ClusterHints {
         if let record = try? HostsRecord.current() {
             guard error.code == .noLeader || error.cause == .noNodeAnswers else { return error }
             advised.hint = error.code == .noLeader ? record.leaderAdvice : "start its nodes with: \(record.upCommand)"
-            let mayBeOffline: Bool =
-                error.code != .noLeader && RelayRoute.lastFailure?.code ?? .unavailable == .unavailable
-            if mayBeOffline, let host = record.entries.first?.host {
+            if error.code != .noLeader, RelayRoute.mayBeOffline, let host = record.entries.first?.host {
                 advised.hint =
                     "check the network with: ssh \(host.destination) true; if that works, run: \(record.upCommand)"
             }

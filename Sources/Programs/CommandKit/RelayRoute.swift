@@ -21,6 +21,11 @@ package struct RelayRoute: NodeRoute, Sendable {
     nonisolated(unsafe) private(set) static var lastFailure: CoterieError?
     /// All connection attempts wait for the same start of the relay.
     nonisolated(unsafe) private static var preparation: LoopFuture<Void>?
+    /// Whether the relay's last answer was that the port is closed. A relay outlives its node for a moment.
+    nonisolated(unsafe) private static var wasPortClosed: Bool = false
+
+    /// Whether nothing shows that ssh reaches a host.
+    static var mayBeOffline: Bool { lastFailure.map { $0.code == .unavailable } ?? !wasPortClosed }
 
     package let login: SavedLogin
 
@@ -139,6 +144,7 @@ package struct RelayRoute: NodeRoute, Sendable {
         ByteStream.connect(
             loop: loop, throughRelayAt: socket, request: Array("\(address)\n".utf8), timeout: RelayRoute.answerTimeout
         ) { result in
+            RelayRoute.wasPortClosed = if case .failure(UVError(errno: ECONNREFUSED)) = result { true } else { false }
             switch result {
             case .success: RelayRoute.lastFailure = nil
             case .failure(UVError(errno: RelayRoute.foreignPort)):
