@@ -26,6 +26,11 @@ extension GatherMachine {
         if latest.state == .running { missingAttempts[shard] = latest }
     }
 
+    /// Whether the attempt is an earlier root's latest, or a still later one. It then began after the shard's losses.
+    func followsLosses(attempt number: Int, of shard: Int) -> Bool {
+        shards.indices.contains(shard) && (number > shards[shard].attempts || number == missingAttempts[shard]?.number)
+    }
+
     /// A leaf has reported an attempt from an earlier connection. One that follows the missing attempt shows that this
     /// was lost, under a root that could no longer note it.
     /// - Parameter forgetsLosses: whether the attempt has outlived the shard's losses, so that they were those of

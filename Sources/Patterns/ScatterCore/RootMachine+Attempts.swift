@@ -64,16 +64,17 @@ extension RootMachine {
         let leaf: LeafID = links[at].id
         links[at].readyAt = links[at].readyAt ?? now
         review(now: now)
+        // A leaf that has made no progress for the grace period may lose each connection to its own result.
+        let forgetsLosses: Bool =
+            outages.contains(links[at].pod) && !outages.isOverdue(links[at].pod)
+            && !plan.followsLosses(attempt: number, of: shard)
         guard let spared = sparedLeaves(byOfferOf: shard, number: number, from: links[at]),
             let grant = plan.adopt(
                 shard: shard, number: number, at: leaf, node: links[at].node, sparing: spared, now: now)
         else {
             return send(.cancel(old, grace: .zero), to: leaf)
         }
-        // A leaf that has made no progress for the grace period may lose each connection to its own result.
-        plan.found(
-            attemptOf: shard, number: number,
-            forgetsLosses: outages.contains(links[at].pod) && !outages.isOverdue(links[at].pod))
+        plan.found(attemptOf: shard, number: number, forgetsLosses: forgetsLosses)
         begin(grant, now: now)
         attempts[grant.attempt]?.isAdopted = true
         send(.adopted(old, as: grant.attempt), to: leaf)

@@ -129,6 +129,27 @@ private final class Container {
         #expect(latest.number == 1 + losses && latest.tally.losses == losses)
     }
 
+    @Test(arguments: [0, 1]) func `a new root keeps the losses before an adopted attempt`(unknown: Int) throws {
+        let node = Container()
+        for _ in 0..<2 { node.replaceRoot() }
+        for _ in 0..<3 {
+            _ = try #require(node.start())
+            node.replaceRoot()
+        }
+        let leaf = node.newLeaf()
+        let fourth = try #require(node.start(at: leaf))
+        var commit = ScatterJobCommand.Commit()
+        commit.epoch = node.job.epoch
+        commit.status.runningShards = [RunningShard(shard: 0, pod: "gather-j-leaf-0", node: "n")]
+        node.send(.commit(commit))
+        node.replaceRoot()
+        node.bench.say(.offer(fourth, shard: 0, number: 4 + unknown), from: node.newLeaf())
+        node.bench.change { $0.saveLogs(now: $1) }
+        node.commitNotes()
+        let latest = try #require(node.job.history.attempts.max { $0.number < $1.number })
+        #expect(latest.number == 4 + unknown && latest.tally.losses == 3 + unknown)
+    }
+
     @Test func `a crowded shard uses no retry until it has run alone, also under a new root`() throws {
         let node = Container(retries: 0)
         for limit in [nil, 4, 2, 1] as [Int?] {
