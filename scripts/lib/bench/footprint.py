@@ -3,6 +3,7 @@
 Three nodes on loopback run 40 equal rounds of scatter jobs with three shards, and of queue jobs that are put, reserved and deleted. After
 each round, once the pods are gone, every agent is sampled. Journals and caches grow and shrink in cycles, so the highest sample of the
 last quarter is compared with the highest of the two before it. It is flat if it is at most 5 % higher, plus 1 MiB or 2 descriptors.
+A cluster would keep all these scatter jobs, so they expire after a second. `scripts/bench growth` measures what kept jobs cost.
 The log stays in memory until a snapshot, every 64 MiB, so a much shorter run shows growth.
 Prints progress and a table on stderr, and one JSON object on stdout. It fails if something is not flat, since that is a leak.
 """
@@ -53,7 +54,7 @@ def cycle_jobs(port: int, count: int) -> None:
 
 
 def scatter(node: Node) -> None:
-    if (output := node.client.run("scatter", "--index", "3", "--leaf", "echo $COTERIE_SHARD")) != "0\n1\n2\n":
+    if (output := node.client.run("scatter", "--keep", "1s", "--index", "3", "--leaf", "echo $COTERIE_SHARD")) != "0\n1\n2\n":
         raise Failure(f"a scatter job printed {output!r}")
 
 
