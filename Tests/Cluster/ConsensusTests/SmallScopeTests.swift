@@ -32,10 +32,18 @@ import Testing
     /// A command is proposed, and followers hear that it is committed, while another node may become leader.
     @Test func twoElectionsAndAProposal() throws {
         try explore(
-            "two elections and a proposal",
+            "two elections and a proposal", .init(elections: 2, proposals: 1, crashes: 0), atLeast: 10_000)
+    }
+
+    /// The same with a heartbeat and a late write, which is too large for one search. Nodes 1 and 2 differ only in their
+    /// names, so these choices of the second candidate and the slow disk cover all.
+    @Test(.enabled(if: isDeep), arguments: [(0, 0), (0, 1), (1, 0), (1, 1), (1, 2)])
+    func aProposalWithAHeartbeatAndALateWrite(candidate: Int, slow: Int) throws {
+        try explore(
+            "a proposal, candidate \(candidate), slow disk \(slow)",
             .init(
-                elections: 2, proposals: 1, crashes: 0, heartbeats: SmallScopeTests.isDeep ? 1 : 0,
-                lateWrites: SmallScopeTests.isDeep ? 1 : 0), atLeast: 10_000)
+                elections: 2, proposals: 1, crashes: 0, heartbeats: 1, lateWrites: 1, candidates: [candidate],
+                crashing: [slow]), atLeast: 10_000)
     }
 
     /// A follower knows before any leader that an entry is committed, from its own copy and the leader's. Then it
