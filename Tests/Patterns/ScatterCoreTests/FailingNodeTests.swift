@@ -131,9 +131,17 @@ private final class Sweep {
         #expect(sound.progress.failures.map(\.shard) == [broken] && sound.avoided == [] && sound.named == [])
     }
 
-    @Test(arguments: 0..<12) func aBrokenShardDoesNotHideAFailingHost(broken: Int) {
-        let job = Sweep(shards: 12, program: Sweep.program(.seconds(60)) { $0.node == "a" || $0.shard == broken }).run()
-        #expect(job.progress.failures.map(\.shard) == [broken] && job.named == ["a"])
+    @Test(arguments: [false, true]) func aBrokenShardDoesNotHideAFailingHost(isOnlyFlaky: Bool) throws {
+        var nodes = FailingNodes()
+        for shard in 0..<5 {
+            nodes.strike("a", shard: shard, took: .zero, reason: "", now: .zero)
+            nodes.succeeded(shard, on: "c")
+        }
+        nodes.strike("b", shard: 9, took: .zero, reason: "", now: .zero)
+        if isOnlyFlaky { nodes.succeeded(9, on: "c") }
+        nodes.works("b", started: .zero)
+        let record = try #require(nodes.records["a"])
+        #expect(record.count == nodes.limit && nodes.isBeyondChance(record) == !isOnlyFlaky)
     }
 
     @Test(arguments: lengths, [0.0, 0.5]) func oneCrashLeavesNoHostOut(length: TimeSpan, share: Double) {

@@ -143,11 +143,12 @@ private final class Container {
         commit.status.runningShards = [RunningShard(shard: 0, pod: "gather-j-leaf-0", node: "n")]
         node.send(.commit(commit))
         node.replaceRoot()
-        node.bench.say(.offer(fourth, shard: 0, number: 4 + unknown), from: node.newLeaf())
-        node.bench.change { $0.saveLogs(now: $1) }
+        let returned = node.newLeaf()
+        node.bench.say(.offer(fourth, shard: 0, number: 4 + unknown), from: returned)
+        node.bench.change { $0.disconnected(returned, now: $1) }
         node.commitNotes()
         let latest = try #require(node.job.history.attempts.max { $0.number < $1.number })
-        #expect(latest.number == 4 + unknown && latest.tally.losses == 3 + unknown)
+        #expect(latest.number == 4 + unknown && latest.tally.losses == 4 + unknown)
     }
 
     @Test func `a crowded shard uses no retry until it has run alone, also under a new root`() throws {
