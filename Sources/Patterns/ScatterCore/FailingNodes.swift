@@ -50,7 +50,8 @@ struct FailingNodes: Sendable {
     private(set) var working: Set<String> = []
     /// The strikes that make a node suspect. The number rises when sound nodes have strikes too.
     private(set) var limit: Int = FailingNodes.fewestStrikes
-    /// Whether a shard has succeeded after a strike on a sound node. A shard that fails everywhere raises ``limit`` too.
+    /// Whether a shard has succeeded after a strike on a sound node. ``limit`` cannot tell that, because a shard
+    /// that fails everywhere also raises it.
     var isFlaky: Bool = false
     private(set) var lastStrike: MonotonicTime = .zero
 

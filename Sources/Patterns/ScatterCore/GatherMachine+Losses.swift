@@ -31,8 +31,8 @@ extension GatherMachine {
         shards.indices.contains(shard) && (number > shards[shard].attempts || number == missingAttempts[shard]?.number)
     }
 
-    /// A leaf has reported an attempt from an earlier connection. One that follows the missing attempt shows that this
-    /// was lost, under a root that could no longer note it.
+    /// A leaf has reported an attempt from an earlier connection. If its number is higher than the missing attempt's,
+    /// a replaced root started it, so the missing attempt still counts as lost.
     /// - Parameter forgetsLosses: whether the attempt has outlived the shard's losses, so that they were those of
     ///   connections.
     mutating func found(attemptOf shard: Int, number: Int, forgetsLosses: Bool) {

@@ -22,6 +22,7 @@ package struct RelayRoute: NodeRoute, Sendable {
     /// All connection attempts wait for the same start of the relay.
     nonisolated(unsafe) private static var preparation: LoopFuture<Void>?
     /// Whether the relay's last answer was that the port is closed. A relay outlives its node for a moment.
+    /// This has no lock, because only the command's event loop uses it.
     nonisolated(unsafe) private static var wasPortClosed: Bool = false
 
     /// Whether nothing shows that ssh reaches a host.
