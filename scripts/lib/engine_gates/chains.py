@@ -9,13 +9,15 @@ from cluster import Cluster, Failure
 from engine_gates.common import await_no_pods, shell, traffic
 
 HOSTS, FILES, FILE_BYTES, PARTS = 6, 24, 2_400_000, 12
+#: A job of quick shards stays on its first leaf, which then fetches all the data. So the shards wait, and every machine spreads them.
+WAIT = "sleep 0.5;"
 #: Each first stage returns FILES × FILE_BYTES.
-RETURN_FILES = f"--index {FILES} --leaf 'head -c {FILE_BYTES} /dev/urandom > $COTERIE_OUT/$COTERIE_SHARD.raw'"
-RETURN_KEYS = (f"--index {PARTS} --leaf 'cd $COTERIE_OUT; for key in $(seq {FILES}); do "
+RETURN_FILES = f"--index {FILES} --leaf '{WAIT} head -c {FILE_BYTES} /dev/urandom > $COTERIE_OUT/$COTERIE_SHARD.raw'"
+RETURN_KEYS = (f"--index {PARTS} --leaf '{WAIT} cd $COTERIE_OUT; for key in $(seq {FILES}); do "
                f"mkdir $key; head -c {FILE_BYTES // PARTS} /dev/urandom > $key/$COTERIE_SHARD; done'")
 COPY_INPUT = """--cache --files 'in/*' --leaf 'tr ab ba < "$1" > "$COTERIE_OUT/${1##*/}"'"""
-MEASURE_FILES = """--files '*.raw' --leaf 'wc -c < "$1"'"""
-MEASURE_KEYS = """--files '*/' --leaf 'cat "$1"/* | wc -c'"""
+MEASURE_FILES = f"""--files '*.raw' --leaf '{WAIT} wc -c < "$1"'"""
+MEASURE_KEYS = f"""--files '*/' --leaf '{WAIT} cat "$1"/* | wc -c'"""
 
 
 def finish(cluster: Cluster, options: str) -> str:
