@@ -47,21 +47,25 @@ extension World {
         thief.takeData(of: original)
         thief.isLate = true
         let delay = chance(0.5) ? random(5_000..<20_000) : random(300_000..<1_500_000)
-        schedule(
-            after: delay,
-            .later { [weak self] in
-                guard let self else { return }
-                self.thief.isLate = false
-                self.forgetOneStream(of: original.index)
-                try self.start(self.thief.index)
-                let life = self.thief.life
-                self.schedule(after: World.copyTimeout, .later { [weak self] in try self?.checkCopyEnded(life) })
-            })
+        schedule(after: delay, .later { [weak self] in try self?.startCopy(of: original.index) })
+    }
+
+    /// Waits until the leader has a stream to the original, since it rightly keeps the process that it meets first. The
+    /// stream may still be broken from an earlier copy of the leader itself.
+    private func startCopy(of original: Int) throws {
+        if let leader, leader != original, !hasStream(leader, original) {
+            return schedule(after: .milliseconds(50), .later { [weak self] in try self?.startCopy(of: original) })
+        }
+        thief.isLate = false
+        forgetOneStream(of: original)
+        try start(thief.index)
+        let life = thief.life
+        schedule(after: World.copyTimeout, .later { [weak self] in try self?.checkCopyEnded(life) })
     }
 
     /// Breaks the streams between the original and another node, which may then meet the copy first and refuse the
-    /// original. The leader's streams are never broken: the leader decides which process stays, and accepts the first
-    /// one that it meets as the node.
+    /// original. That node is never the leader: the leader decides which process stays, and accepts the first one that
+    /// it meets as the node.
     private func forgetOneStream(of original: Int) {
         let other = Int(generator.next() % UInt64(settings.nodes))
         guard other != original, !(hosts[other].core?.raft?.isLeader ?? false) else { return }
@@ -75,6 +79,10 @@ extension World {
     }
 
     // MARK: - Streams
+
+    private func hasStream(_ one: Int, _ other: Int) -> Bool {
+        links[link(one, other)].isOpen || links[link(other, one)].isOpen
+    }
 
     /// Whether process `i` would answer if `asker` checked on an open stream that it is still there.
     private func answers(_ i: Int, _ asker: Int) -> Bool {
@@ -117,7 +125,7 @@ extension World {
         if hosts[acceptor].id == hosts[newcomer].id { return acceptor }
         return hosts.indices.first { rival in
             rival != newcomer && rival != acceptor && hosts[rival].id == hosts[newcomer].id && answers(rival, acceptor)
-                && (links[link(rival, acceptor)].isOpen || links[link(acceptor, rival)].isOpen)
+                && hasStream(rival, acceptor)
         }
     }
 }
