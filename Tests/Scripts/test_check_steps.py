@@ -79,6 +79,17 @@ def test_a_part_brings_only_its_own_builds():
     assert list(select(soak.AREAS, ["chaos", "vm"], ["systems", "programs"])) == ["chaos"]
 
 
+@pytest.mark.parametrize(("part", "groups"), [("long-tests", ["chaos", "test"]), ("tests", ["chaos", "test"]), ("simulation", ["chaos"])])
+def test_a_part_installs_its_packages_before_it_runs(monkeypatch, part, groups):
+    calls = []
+    monkeypatch.setattr("checks.steps.install_packages", calls.append)
+    monkeypatch.setattr("checks.steps.run_steps", lambda *_: calls.append("run"))
+    monkeypatch.setattr("checks.steps.require_root", lambda: None)
+    monkeypatch.setattr(sys, "argv", ["soak", "--only", part])
+    soak.main()
+    assert calls == [*groups, "run"]
+
+
 @pytest.mark.parametrize("areas", [release.AREAS, soak.AREAS])
 def test_names_are_unique_and_needs_are_builds(areas):
     names = [*BUILDS, *areas, *(name for steps in areas.values() for name in steps)]

@@ -67,8 +67,8 @@ AREAS = {
         "kubernetes": Step("scripts/check kubernetes --image .build/package/coterie-image_*.tar", 90, needs=("package",)),
     },
     "tests": {
-        "long-tests": Step("scripts/test-python Tests/Processes -m long", 210, needs=("programs", "previous"), runs_alone=True),
-        "long-python-tests": Step("scripts/test-python clients/python/tests -m long", 30),
+        "long-tests": Step("scripts/test-python Tests/Processes -m long", 210, needs=("programs", "previous"), runs_alone=True, packages=("test",)),
+        "long-python-tests": Step("scripts/test-python clients/python/tests -m long", 30, packages=("test",)),
         "full-log-test": Step("env COTERIE_FULL_LOG_TEST=1 scripts/test --filter Integration/StoredLogs", 60, runs_alone=True),
         "dockerfile": Step("scripts/fresh dockerfile", 90, needs=()),
         "swiftpm": Step("scripts/fresh swiftpm", 120, needs=(), runs_alone=True),

@@ -22,6 +22,8 @@ class Step:
     #: The builds whose products it tests.
     needs: tuple[str, ...] = ("programs",)
     runs_alone: bool = False
+    #: Groups of scripts/install-packages that the command needs and does not install by itself.
+    packages: tuple[str, ...] = ()
 
 
 #: The steps of a check, by area and name.
@@ -152,7 +154,8 @@ def main(check: str, description: str, areas: Areas) -> int:
             parser.error(f"--with {name}: the selected steps are {', '.join(steps)}")
         steps[name] = replace(steps[name], command=f"{steps[name].command} {words}")
     require_root()
-    install_packages("chaos")
+    for group in sorted({"chaos", *(group for step in steps.values() for group in step.packages)}):
+        install_packages(group)
     os.chdir(REPOSITORY)
     # Every step tests the programs that the packages hold.
     os.environ["COTERIE_BINARIES"] = str(REPOSITORY / ".build/release")
