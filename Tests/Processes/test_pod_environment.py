@@ -3,6 +3,7 @@
 import json
 import os
 import pwd
+import signal
 import sys
 from pathlib import Path
 
@@ -106,7 +107,11 @@ def test_only_the_owners_jobs_get_the_owners_programs_and_ssh_keys(new_cluster):
 
         runner, admin = login("runner"), login("admin")
         assert runner.run(*look) == owner.run(*look) == "secret\n", "a node that `up --hosts` has not made"
+        # `up --hosts` marks the directory before the node starts. A running node would tell the cluster of the mark only at its next tick.
+        cluster.kill(cluster.names, signal.SIGTERM)
         (cluster.directory / "made-by-up").touch()
+        cluster.start(cluster.names)
+        cluster.await_agreement()
         assert admin.run(*look) == owner.run(*look) == "own\nsecret\n"
         assert runner.run(*look, "--merge", "cat; ls -A /home/.ssh") == ""
         said = {role: owner.attempt("token", "login", "--role", role).stderr for role in ("reader", "runner", "operator")}
