@@ -287,6 +287,11 @@ public final class Agent {
         pods.runtime?.ownerAccess = { [weak self] in self?.ownerAccess(of: $0) ?? OwnerAccess() }
         pods.startTurn = { [weak self] in self?.startTurn(of: $0) }
         pods.waivedLimits = { [weak self] in self?.waivedLimits(of: $0) ?? [] }
+        // Until the leader knows that this node has no sandbox, it places pods here that then fail.
+        pods.onProbed = { [weak self] in
+            self?.followLogin()
+            self?.tellHealth()
+        }
         wirePodNeeds()
         pods.onRead = { [weak self] in
             guard let self else { return }

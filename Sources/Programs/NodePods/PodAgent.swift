@@ -86,6 +86,8 @@ package final class PodAgent {
     package var onStarted: ((_ key: String, PodRecord, _ logs: String) -> Void)?
     /// Called once, with the keys of the pods that the previous agent has left running.
     package var onTakenOver: (([String]) -> Void)?
+    /// Called once, when the test of the sandbox has settled ``refusal``.
+    package var onProbed: (() -> Void)?
 
     package init(
         loop: EventLoop, options: AgentOptions, directory: DataDirectory, address: SocketAddress, keys: Keyring,
@@ -179,6 +181,7 @@ package final class PodAgent {
             if let refusal = report.refusal {
                 self.onLog?(.warning, "no \(ssh.login == nil ? "" : "sandboxed ")pods on this node: \(refusal)")
             }
+            self.onProbed?()
             if self.hasTakenOver { self.input(.begin) }
         }
     }
