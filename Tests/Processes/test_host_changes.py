@@ -338,7 +338,8 @@ def test_a_drain_can_let_work_finish(new_cluster):
         client = cluster.client(["n0"])
         board, mounted, volumes = shared_board(cluster)
         work = "cd /var/board; touch $NAME-$COTERIE_NODE-$$; until [ -e go ]; do sleep 0.05; done; echo $COTERIE_NODE"
-        for name, flags in (("shared", []), ("fixed", ["--parallel", "2"]), ("tied", ["--parallel", "1", "--on", "kubernetes.io/hostname=n1"])):
+        # A job's pods are spread with its root counted, so it takes three leaves to have one on each node.
+        for name, flags in (("shared", []), ("fixed", ["--parallel", "3"]), ("tied", ["--parallel", "1", "--on", "kubernetes.io/hostname=n1"])):
             leaf = f"NAME={name}-$COTERIE_SHARD; {work}"
             client.run("scatter", "--detach", "--name", name, "--template", "leaf.json", "--index", "8", "--leaf", leaf, *flags)
             until(f"{name} runs on n1", lambda name=name: list(board.glob(f"{name}-*-n1-*")))
