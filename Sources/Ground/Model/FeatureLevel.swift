@@ -5,7 +5,7 @@
 /// the table of those options, `codegen/job_options.py`.
 public enum FeatureLevel {
     /// The highest level whose log this release can apply. Releases before the first level count as level 0.
-    public static let highest: Int = 7
+    public static let highest: Int = 8
     /// The largest feature level that decoders accept from the network or the disk.
     public static let limit: Int = 10_000
 
@@ -149,4 +149,6 @@ public enum FeatureLevel {
     public static let jobUpdates: Int = 7
     /// Workloads record their changes with a verdict, and have `minReadySeconds` and `progressDeadlineSeconds`.
     public static let rolloutVerdicts: Int = 7
+
+    // MARK: Release 0.8.0
 }
