@@ -269,7 +269,7 @@ let proof = inFolder(
                 "Model", "Wire", "Leases", "Queues", "Scheduling", "Membership", "Consensus", "Journal", "Protocol",
                 "NodeCore", "Linearizability", "ScatterJobs", "ScatterCore", "PodCore",
             ]),
-        .executableTarget(name: "coterie-simulate", dependencies: ["Linearizability", "Simulator"]),
+        .executableTarget(name: "coterie-simulate", dependencies: ["Model", "Linearizability", "Simulator"]),
         .executableTarget(
             name: "coterie-fuzz",
             dependencies: [

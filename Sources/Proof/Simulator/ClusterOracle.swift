@@ -300,6 +300,7 @@ struct ClusterOracle {
         guard let applied = replica.apply(entry) else {
             throw Violation("committed entry \(entry.position) cannot be read")
         }
+        world.recordedJournal?.append(entry, leadingTo: replica)
         if entry.index % 16 == 0 { digests[entry.index] = CRC32C.checksum(replica.encoded) }
         if let stamp = SavedState.stamp(of: entry) {
             // Log time is the timestamp that the leader puts on each entry. It stands still without a leader, and must

@@ -53,6 +53,23 @@ extension World {
         schedule(after: .milliseconds(800), .later { [weak self] in self?.replaceOneRelease() })
     }
 
+    func planLevels() {
+        guard let first = settings.levels.first else { return }
+        install(level: first)
+        let part: TimeSpan = settings.chaos / settings.levels.count
+        for (step, level) in settings.levels.enumerated().dropFirst() {
+            after(part * step) { $0.install(level: level) }
+        }
+    }
+
+    /// Gives all nodes the release of this level at once.
+    private func install(level: Int) {
+        for host in hosts {
+            host.installedLevel = level
+            if host.isUp, host.level < level { restart(host.index) }
+        }
+    }
+
     private func replaceOneRelease() {
         guard !isPeaceful, let upgrade = settings.upgrade else { return }
         schedule(after: random(20_000..<300_000), .later { [weak self] in self?.replaceOneRelease() })
@@ -81,11 +98,9 @@ extension World {
 
     /// The faults are over: all nodes get the next release.
     func finishUpgrade() {
+        if !settings.levels.isEmpty { install(level: FeatureLevel.highest) }
         guard let upgrade = settings.upgrade else { return }
-        for host in hosts {
-            host.installedLevel = upgrade.to
-            if host.isUp, host.level < upgrade.to { restart(host.index) }
-        }
+        install(level: upgrade.to)
         if upgrade.isHeld { endHold() }
     }
 

@@ -29,6 +29,8 @@ public final class World {
     public internal(set) var steps = 0
     /// Receives one line for each step, without a line feed. Slows the run down.
     public var onTrace: ((String) -> Void)?
+    /// Set this before the run to have it record the committed entries.
+    public var recordedJournal: RecordedJournal?
     /// Hash over all steps. Equal for equal seeds.
     public internal(set) var traceDigest: UInt64 = 0xCBF2_9CE4_8422_2325
 
@@ -138,6 +140,7 @@ public final class World {
         planFences()
         planFences()
         planUpgrade()
+        planLevels()
         planCopies()
         planScatterJobs()
     }

@@ -100,6 +100,9 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     public var queueMemory: Int?
     /// Replace the release of one node after another.
     public var upgrade: Upgrade?
+    /// The feature levels of the releases that all nodes run in turn, each for an equal part of ``chaos``. This release
+    /// follows them. Not together with ``upgrade``.
+    public var levels: [Int] = []
     /// Let the controller clients change workloads instead of individual pods.
     public var workloads = false
     /// All clients update workloads in place. Otherwise every other controller does.

@@ -1,4 +1,4 @@
-// Reading and writing of history files.
+// Reading and writing of histories and journals.
 import Glibc
 import Linearizability
 
@@ -18,6 +18,16 @@ func readFile(_ path: String) -> [UInt8]? {
     }
     write(2, "coterie-simulate: \(path) is too large\n")
     return nil
+}
+
+/// Prints a message and returns false if the file cannot be written.
+func writeFile(_ bytes: [UInt8], to path: String) -> Bool {
+    if let file = fopen(path, "w") {
+        let isWritten: Bool = fwrite(bytes, 1, bytes.count, file) == bytes.count
+        if fclose(file) == 0, isWritten { return true }
+    }
+    write(2, "coterie-simulate: cannot write \(path): \(String(cString: strerror(errno)))\n")
+    return false
 }
 
 /// Writes a history to a file; "-" is standard output. Prints a message and returns false if that fails.

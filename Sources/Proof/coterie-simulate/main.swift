@@ -1,11 +1,13 @@
 // The command-line program that runs simulations: many seeds, or one seed again with its trace.
 import Glibc
 import Linearizability
+import Model
 import Simulator
 
 let usage = """
     usage: coterie-simulate [--seeds N] [--from S] [--seconds T] [--keep-going]
            coterie-simulate --replay SEED [--trace] [--history FILE [--history-format jepsen|porcupine]]
+           coterie-simulate --replay SEED [--levels N,...] --journal FILE
            coterie-simulate --check FILE [--budget STEPS]
 
     Whole nodes on virtual time, network and disks, with faults; rules are checked at every step. The first seed that breaks
@@ -23,6 +25,8 @@ let usage = """
       --trace        with --replay: print every step
       --history FILE with --replay: write what clients did and saw; - is the standard output
       --history-format jepsen or porcupine (default jepsen)
+      --levels N,... all nodes run the releases of these feature levels in turn, and this release after the faults
+      --journal FILE with --replay: write the committed entries, with hashes of the states that they lead to
       --check FILE   judge a history of either format, or of porcupine's test data: exit code 0 linearizable, 1 not, 4 given up
       --budget STEPS for each object of the history (default 2000000)
     """
@@ -36,15 +40,23 @@ struct Options {
     var quiet = false
     var short = false
     var theme: WorldTheme?
+    var levels: [Int] = []
 
     func settings(_ seed: UInt64) -> WorldSettings {
-        if let theme { return WorldSettings(seed: seed, theme: theme) }
-        return quiet ? .quiet(seed: seed) : short ? .short(seed: seed) : WorldSettings(seed: seed)
+        var settings: WorldSettings =
+            theme.map { WorldSettings(seed: seed, theme: $0) }
+            ?? (quiet ? .quiet(seed: seed) : short ? .short(seed: seed) : WorldSettings(seed: seed))
+        guard !levels.isEmpty else { return settings }
+        (settings.levels, settings.upgrade) = (levels, nil)
+        // After each change of release, the nodes need time to elect a leader and do some work.
+        settings.chaos = max(settings.chaos, .seconds(3) * levels.count)
+        return settings
     }
     var trace = false
     var keepGoing = false
     var history: String?
     var historyFormat = HistoryFormat.jepsen
+    var journal: String?
     var check: String?
     var budget = 2_000_000
 
@@ -73,6 +85,12 @@ struct Options {
             case "--history-format":
                 guard let format = HistoryFormat(rawValue: text()) else { fail("the formats are jepsen and porcupine") }
                 historyFormat = format
+            case "--levels":
+                levels = text().split(separator: ",").map { Int($0) ?? -1 }
+                guard levels == levels.sorted(), levels.allSatisfy((0...FeatureLevel.highest).contains) else {
+                    fail("--levels needs rising numbers up to \(FeatureLevel.highest)")
+                }
+            case "--journal": journal = text()
             case "--check": check = text()
             case "--budget": budget = Int(clamping: number())
             case "--keep-going": keepGoing = true
@@ -108,6 +126,7 @@ func monotonicSeconds() -> UInt64 { monotonicNanoseconds() / 1_000_000_000 }
 
 func runOne(_ seed: UInt64, _ options: Options) -> Int32 {
     let world = World(seed: seed, settings: options.settings(seed))
+    if options.journal != nil { world.recordedJournal = RecordedJournal() }
     var lines = ""
     if options.trace {
         world.onTrace = { line in
@@ -136,6 +155,9 @@ func runOne(_ seed: UInt64, _ options: Options) -> Int32 {
         1,
         "trace \(String(world.traceDigest, radix: 16)) after \(world.steps) steps, \(world.now)\n\(world.statistics)\n")
     writeOut()
+    if let path = options.journal, let journal = world.recordedJournal, !writeFile(journal.encoded, to: path) {
+        return 3
+    }
     return isWritten ? 0 : 3
 }
 
