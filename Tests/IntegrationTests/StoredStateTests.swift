@@ -9,6 +9,7 @@ extension Integration {
         /// The feature level of each release.
         private static let levels = [
             "3777284": 0, "cf94399": 1, "f179d1b": 2, "998d45ee": 3, "7b2c6727": 4, "ce0d12e9": 5, "7e7d89d6": 6,
+            "02bfb184": 7,
         ]
         private static let releases = levels.keys.sorted()
 
@@ -88,10 +89,41 @@ extension Integration {
                     // Without its inherited header, the job would repeat the first line.
                     #expect(try await node.run("gather retry inherited", leaf: "cat").stdout == "id,note\n1,a\n2,b\n")
                 }
+                if level >= 7 { try await expectCheckpointsAndSlowAttempts(node) }
             }
         }
 
-        @Test(arguments: ["7e7d89d6"], ["interrupted", "crowded", "containers"])
+        private func expectCheckpointsAndSlowAttempts(_ node: ReleaseFixture) async throws {
+            let attempt = try await node.json("gather shards saved")["history"]?["attempts"]?.arrayValue?.first
+            #expect(attempt?["state"] == "failed" && attempt?["stderr"] == "slow note\n")
+            try await node.run("gather result saved --checkpoints --out states")
+            let file = try String(contentsOfFile: node.bench.directory + "/states/checkpoint-0/state", encoding: .utf8)
+            #expect(file == "halfway\n")
+            // The command prints its checkpoint and its variable.
+            #expect(try await node.run("gather retry saved").lines == ["halfway fixture-word"])
+            #expect(try await node.run("gather result settled").lines == ["enough"])
+        }
+
+        @Test(arguments: ["02bfb184"]) func aCronJobStillSubmitsJobsAndKeepsItsCache(release: String) async throws {
+            try await ReleaseFixture.open(release, "scheduled") { node in
+                try await expectRecordedAnswers(node, of: release, in: "answers-scheduled")
+                let first = try #require(try await node.json("gather list")["gathers"]?.arrayValue?.first?["id"])
+                let stored = try await node.run("gather result \(first.stringValue ?? "")").lines
+                #expect(stored.count == 2 && stored.first == "scheduled")
+                try await node.finishUpgrade()
+                let next: JSONValue = try await eventually("the next run's job has succeeded", within: 120, every: 0.2)
+                {
+                    try await node.json("gather list")["gathers"]?.arrayValue?.first {
+                        $0["id"] != first && $0["state"] == "succeeded"
+                    }
+                }
+                #expect(next["owner"] == "CronJob submitter")
+                // Each run of the leaf prints another number, so equal lines come from the cache.
+                #expect(try await node.run("gather result \(next["id"]?.stringValue ?? "")").lines == stored)
+            }
+        }
+
+        @Test(arguments: ["7e7d89d6", "02bfb184"], ["interrupted", "crowded", "containers"])
         func resumedReleasedAndPinnedJobsAreThere(release: String, source: String) async throws {
             try await ReleaseFixture.open(release, source) { node in
                 try await expectRecordedAnswers(node, of: release, in: "answers-\(source)")
@@ -202,7 +234,8 @@ extension Integration {
             #expect(try await node.run("gather retry traced").lines == ["afterwards"])
         }
 
-        @Test(arguments: ["ce0d12e9", "7e7d89d6"]) func hostsAndTheRenewedLoginAreThere(release: String) async throws {
+        @Test(arguments: ["ce0d12e9", "7e7d89d6", "02bfb184"])
+        func hostsAndTheRenewedLoginAreThere(release: String) async throws {
             try await ReleaseFixture.open(release, "hosted") { node in
                 let listed = try await node.json("--address \(node.address) --key hosted/login.key credential list")
                 let login = try JSONValue(
@@ -219,7 +252,7 @@ extension Integration {
             }
         }
 
-        @Test(arguments: ["7b2c6727", "ce0d12e9", "7e7d89d6"])
+        @Test(arguments: ["7b2c6727", "ce0d12e9", "7e7d89d6", "02bfb184"])
         func waitingJobsRunAndWorkersKeepTheirRole(release: String) async throws {
             try await ReleaseFixture.open(release, "unfinished") { node in
                 #expect(try await node.json("gather show second")["waitingCauses"] == ["sourceRunning"])

@@ -1,4 +1,4 @@
-// Nothing that a release offered may disappear. The lists are the output of scripts/lib/release_surface.py for the programs of that release.
+// Nothing that a release offered may disappear by accident. The lists are the output of scripts/lib/release_surface.py for the programs of that release.
 // ReleasedClientAPI.swift does the same for the Swift library.
 import Foundation
 import TestSupport
@@ -6,7 +6,9 @@ import Testing
 
 extension Integration {
     @Suite struct Surface {
-        private static let releases = ["cf94399", "f179d1b", "998d45ee", "7b2c6727", "ce0d12e9", "7e7d89d6"]
+        private static let releases = [
+            "cf94399", "f179d1b", "998d45ee", "7b2c6727", "ce0d12e9", "7e7d89d6", "02bfb184",
+        ]
 
         /// Only scripts/build-release gives a program its commit. In a debug build the key is there, but null.
         #if DEBUG

@@ -1,4 +1,4 @@
-"""Further clusters of a release fixture, for the state of feature level 6 that needs other settings of their nodes."""
+"""Further clusters of a release fixture, for state that needs other settings of their nodes, or that would keep the first from settling."""
 
 import contextlib
 import signal
@@ -77,6 +77,17 @@ def containers_node(programs: Path, directory: Path) -> Iterator[Node]:
         run_job(client, "cached", "--cache", "--index", "1", "--leaf", f"echo {RANDOM_NUMBER}")
         until("the jobs' pods are gone", lambda: not client.json("get", "pods")["items"])
         cluster.kill([worker.name], signal.SIGINT)
+        yield cluster.nodes[0]
+
+
+@contextlib.contextmanager
+def scheduled_node(programs: Path, directory: Path) -> Iterator[Node]:
+    """A run of the CronJob `submitter` has submitted a cached job. The node is cordoned, so the next run has to wait."""
+    with Cluster(programs, 1, directory=directory) as cluster:
+        client = cluster.client()
+        client.run("apply", "-f", str(RELEASES / "scheduled.yaml"))
+        until("a run has ended", lambda: [pod["status"]["phase"] for pod in client.json("get", "pods")["items"]] == ["Succeeded"])
+        client.run("cordon", cluster.nodes[0].name)
         yield cluster.nodes[0]
 
 

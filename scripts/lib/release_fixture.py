@@ -9,8 +9,9 @@ DIRECTORY/state.tar.gz holds:
   unfinished/ from feature level 4, the running agent of another cluster, with a worker node and jobs that wait
   hosted/     from feature level 5, the stopped node of a third cluster, which `up --hosts` has started twice
   interrupted/, crowded/, containers/   from feature level 6, the running agents of release_clusters.py
+  scheduled/  the running agent of a cluster whose CronJob submits jobs
   *.key       the keys of these throwaway clusters
-DIRECTORY/answers.json holds what the release itself said about the first cluster, and answers-NAME.json about the last three.
+DIRECTORY/answers.json holds what the release itself said about the first cluster, and answers-NAME.json about the last four.
 """
 
 import json
@@ -18,11 +19,12 @@ import signal
 import subprocess
 import sys
 import tarfile
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any
 
 from cluster import TIMEOUT, Client, Node, isolate_mounts, new_parser, program_directory, run_script, stop, workspace
-from release_clusters import LEVEL_6_NODES
+from release_clusters import LEVEL_6_NODES, scheduled_node
 from release_state import has_level, has_levels, hosted_data, populated_node, unfinished_node
 
 QUESTIONS = ["queue list", "gather list", "get pods", *(f"queue peek {job}" for job in range(2, 8))]
@@ -38,8 +40,13 @@ LEVEL_4_QUESTIONS = [f"gather show {job}" for job in (
 )]
 LEVEL_5_QUESTIONS = [f"gather show {job}" for job in ("samples", "upper", "joined", "traced")]
 LEVEL_6_QUESTIONS = [f"gather show {job}" for job in ("columns", "inherited")]
+LEVEL_7_QUESTIONS = [
+    *(f"gather show {job}" for job in ("saved", "updated", "settled")), "rollout history deployment/judged",
+]
 # These change with time, with the directory, in a restore, or when the pods start again.
-VOLATILE = {"file", "status", "generation", "nodeName", "waiting", "nextAgeMilliseconds", "usage", "downNodes", "podAddresses"}
+VOLATILE = {
+    "file", "status", "generation", "nodeName", "waiting", "nextAgeMilliseconds", "usage", "downNodes", "podAddresses", "names", "allNamed",
+}
 
 
 def stable(value: Any) -> Any:
@@ -71,6 +78,15 @@ def save_answers(path: Path, answers: dict[str, Any]) -> None:
     path.write_text("{\n" + ",\n".join(lines) + "\n}\n")
 
 
+def add_cluster(archive: tarfile.TarFile, running: AbstractContextManager[Node], name: str, target: Path) -> None:
+    with running as node:
+        node.client.run("upgrade", "hold")
+        questions = ["gather list", "get deployments"]
+        save_answers(target / f"answers-{name}.json", {question: stable(node.client.json(*question.split())) for question in questions})
+        add_running(archive, node, name)
+    archive.add(node.cluster.key, f"{name}.key", filter=archived)
+
+
 def record(programs: Path, target: Path) -> None:
     isolate_mounts()
     # Stored pods may name the program, so it runs from a neutral path.
@@ -79,6 +95,9 @@ def record(programs: Path, target: Path) -> None:
     programs = Path("/mnt/bin")
     target.mkdir(parents=True, exist_ok=True)
     with workspace("/mnt") as directory, tarfile.open(target / "state.tar.gz", "w:gz") as archive:
+        # The tests run a minute after the snapshot below. This cluster comes before it, so that its CronJob is due by then.
+        (directory / "scheduled").mkdir()
+        add_cluster(archive, scheduled_node(programs, directory / "scheduled"), "scheduled", target)
         with populated_node(programs, directory) as node:
             client = node.client
             client.run("cordon", node.name)
@@ -97,6 +116,8 @@ def record(programs: Path, target: Path) -> None:
                 questions += LEVEL_5_QUESTIONS
             if has_level_6:
                 questions += LEVEL_6_QUESTIONS
+            if has_level(client, 7):
+                questions += LEVEL_7_QUESTIONS
             answers = {question: stable(client.json(*question.split())) for question in questions}
             client.run("snapshot", "save", "saved.snap")
             answers["snapshot inspect saved.snap"] = stable(client.json("snapshot", "inspect", "saved.snap"))
@@ -112,12 +133,7 @@ def record(programs: Path, target: Path) -> None:
             other.cluster.key.rename(directory / "unfinished.key")
         for name, running_node in LEVEL_6_NODES.items() if has_level_6 else ():
             (directory / name).mkdir()
-            with running_node(programs, directory / name) as other:
-                other.client.run("upgrade", "hold")
-                questions = ["gather list", "get deployments"]
-                save_answers(target / f"answers-{name}.json", {question: stable(other.client.json(*question.split())) for question in questions})
-                add_running(archive, other, name)
-            other.cluster.key.rename(directory / f"{name}.key")
+            add_cluster(archive, running_node(programs, directory / name), name, target)
         if has_level_5:
             (directory / "laptop").mkdir()
             hosted = hosted_data(programs, directory / "laptop")

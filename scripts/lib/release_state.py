@@ -34,6 +34,8 @@ def populated_node(programs: Path, directory: Path, *, http: bool = False) -> It
             add_level_5(client)
         if has_level(client, 6):
             add_level_6(client)
+        if has_level(client, 7):
+            add_level_7(client)
         add_gathers(client)
         client.run("apply", "-f", str(RELEASES / "level-0.yaml"))
         if has_levels(client):
@@ -198,6 +200,28 @@ def add_level_6(client: Client) -> None:
     run_job(client, "inherited", "--each", "columns", "--leaf", '[ "$COTERIE_SHARD" = 0 ] || exit 65; cat', code=7)
 
 
+def add_level_7(client: Client) -> None:
+    """`saved` has a variable, a checkpoint and a slow attempt, and has failed. `updated` was changed while it ran, and `settled` by its retry.
+
+    The Deployment `judged` has a change that failed.
+    """
+    until("feature level 7", lambda: client.json("status")["featureLevel"]["cluster"] >= 7)
+    manifest = (RELEASES / "level-7.yaml").read_text()
+    client.run("apply", "--wait", "-f", "-", stdin=manifest)
+    client.run("apply", "-f", "-", stdin=manifest.replace("[sleep, ", '["false", ').replace("Seconds: 600", "Seconds: 2"))
+    # An attempt is slow after 3 s.
+    submit(client, "saved", "--index", "1", "--checkpoint", "state", "--env", "WORD=fixture-word", "--retries", "0", "--leaf",
+           'if [ -e state ]; then echo "$(cat state) $WORD"; exit; fi; echo halfway >state.tmp; mv state.tmp state; echo slow note >&2; sleep 4; exit 1')
+    run_job(client, "settled", "--index", "2", "--leaf", '[ "$COTERIE_SHARD" = 0 ] || exit 65; echo enough', code=7)
+    client.run("gather", "retry", "settled", "--min-success", "0.5")
+    client.run("gather", "wait", "saved", code=1)
+    submit(client, "updated", "--index", "1", "--leaf", "sleep 3600")
+    client.run("gather", "update", "updated", "--parallel", "0", "--retries", "5", "--shard-timeout", "2h")
+    client.run("gather", "cancel", "updated")
+    client.run("rollout", "status", "deployment/judged", code=1)
+    client.run("apply", "--wait", "-f", "-", stdin=manifest)
+
+
 def add_unsent_logs(client: Client) -> None:
     client.run("apply", "--wait", "-f", str(RELEASES / "unsent-logs.yaml"))
     until("the line is printed", lambda: client.run("logs", "unheard-0", "-c", "app"))
@@ -259,8 +283,9 @@ def hosted_data(programs: Path, directory: Path) -> Path:
         client.run(*up)
         if has_level(client, 6):
             client.run(*up, "--login-env")
-            # A node of root runs no such job.
-            submit(client, "owners", "--cache", "--index", "1", "--leaf", "echo $HOME")
+            # A node of root runs no such job, so it may fail before its client has detached.
+            client.attempt("scatter", "--name", "owners", "--keep", "3650d", "--detach", "--cache", "--index", "1", "--leaf", "echo $HOME")
+            client.run("gather", "show", "owners")
         client.run("upgrade", "hold")
     finally:
         client.run("down", "coterie")

@@ -56,6 +56,10 @@ LEVEL_4_ROUTES = [
 LEVEL_5_COMMANDS = ["gather show joined", "gather show traced", "describe pod resize-0"]
 LEVEL_5_ROUTES = ["/metrics", "/v1/flows", "/v1/gathers/joined", "/v1/gathers/samples/timings"]
 LEVEL_6_COMMANDS = ["gather show columns", "gather show inherited"]
+LEVEL_7_COMMANDS = [
+    "gather show saved", "gather shards saved", "gather logs saved", "gather show settled",
+    "rollout history deployment/judged", "get deployment judged",
+]
 OFFLINE_COMMANDS = [
     "snapshot inspect saved.snap", "snapshot restore saved.snap --data restored", "journal verify --data n0",
     "journal dump --data n0", "recover --force-new-cluster --data n0",
@@ -166,6 +170,18 @@ def pipelines_and_flows(node: Node) -> Iterator[str]:
         yield from documents(command, node.client.run("--json", *command.split()))
 
 
+def long_work(node: Node) -> Iterator[str]:
+    client = node.client
+    for command in LEVEL_7_COMMANDS:
+        yield from documents(command, client.run("--json", *command.split()))
+    yield from route("console GET /v1/gathers/saved/history", node.http_port, "GET /v1/gathers/saved/history")
+    job = client.run("scatter", "--detach", "--index", "1", "--on", "none=such", "--leaf", "true").strip()
+    # The other keys are those of `gather show`, and depend on how far the job has come.
+    updated = client.json("gather", "update", job, "--parallel", "0")
+    yield from key_paths({key: updated[key] for key in ("id", "cap", "held")}, "json gather update JOB: ")
+    client.run("gather", "cancel", job)
+
+
 def running_node(node: Node) -> Iterator[str]:
     client = node.client
     gather = client.json("gather", "list")["gathers"][-1]["id"]
@@ -199,6 +215,8 @@ def running_node(node: Node) -> Iterator[str]:
         client.run("gather", "cancel", lasting)
     if has_level(client, 5):
         yield from pipelines_and_flows(node)
+    if has_level(client, 7):
+        yield from long_work(node)
     values = {"GATHER": gather, "MANIFEST": str(RELEASES / "level-0.yaml")}
     # Otherwise the tube is gone if its pause ends before it is purged.
     client.run("queue", "put", "paused", stdin="x")

@@ -11,8 +11,8 @@ from pathlib import Path
 
 from cluster import REPOSITORY, TIMEOUT, Failure, program_directory, run_script
 
-#: The releases of the documented upgrade path, 0.1.0 to 0.6.0.
-PATH = ["cf94399", "f179d1b", "998d45ee", "7b2c6727", "ce0d12e9", "7e7d89d6"]
+#: The releases 0.1.0 to 0.7.0. Only the last one runs beside the working tree.
+PATH = ["cf94399", "f179d1b", "998d45ee", "7b2c6727", "ce0d12e9", "7e7d89d6", "02bfb184"]
 PREVIOUS = PATH[-1]
 BUILD_TIMEOUT = 2 * 3600
 #: The debug configuration of those releases optimises their largest modules, and compiles file by file.

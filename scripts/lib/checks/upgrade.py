@@ -1,4 +1,4 @@
-"""Rolls a loaded three-node cluster through earlier releases to the working tree, one node at a time, as docs/operations/upgrade.md says.
+"""Rolls a loaded three-node cluster from the previous release to the working tree, one node at a time, as docs/operations/upgrade.md says.
 
 The pods of the first release run throughout. During each upgrade, so do a queue worker and a scatter job of the release before it.
 Before the first restart and after each one: no container has restarted, every server pod reaches all others through Services, and scatter
@@ -16,7 +16,7 @@ from pathlib import Path
 from checks import upgrade_load as load
 from cluster import RELEASES, REPOSITORY, Client, Cluster, Failure, install_packages, new_parser, program_directory, require_root, until
 from release_state import has_levels, have_pods_settled
-from releases import BUILD_TIMEOUT, PATH, export, programs
+from releases import BUILD_TIMEOUT, PREVIOUS, export, programs
 
 REPLICATED_JOBS_LEVEL = 2
 
@@ -115,8 +115,8 @@ def run(releases: list[Release]) -> None:
 
 def main() -> None:
     parser = new_parser(__doc__, binaries=False)
-    parser.add_argument("releases", nargs="*", default=PATH, metavar="COMMIT[=DIR]",
-                        help=f"oldest first (default: {' '.join(PATH)}); each is built, unless DIR has its programs")
+    parser.add_argument("releases", nargs="*", default=[PREVIOUS], metavar="COMMIT[=DIR]",
+                        help=f"oldest first (default: {PREVIOUS}); each is built, unless DIR has its programs")
     parser.add_argument("--binaries", type=program_directory, metavar="DIR", help="the new programs (default: a release build of the working tree)")
     options = parser.parse_args()
     require_root()
