@@ -14,7 +14,7 @@ spec:
   containers:
     - name: client
       # Or an image of yours in which Coterie's wheel is installed.
-      image: coterie:0.7.0
+      image: coterie:0.8.0
       command: [coterie, scatter, --index, "3", --leaf, "echo shard $COTERIE_SHARD"]
       env:
         - {name: COTERIE_KEY_FILE, value: /run/coterie/access/key}

@@ -46,7 +46,7 @@ spec:
         - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 20}
       initContainers:
         - name: coterie
-          image: coterie:0.7.0
+          image: coterie:0.8.0
           command: [coterie, supply, /run/coterie/bin]
           resources:
             requests: {cpu: 10m, memory: 64Mi}

@@ -77,7 +77,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: coterie}
       containers:
         - name: coterie
-          image: coterie:0.7.0
+          image: coterie:0.8.0
           command:
             - coterie
             - agent

@@ -17,7 +17,7 @@ spec:
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: restore
-      image: coterie:0.7.0
+      image: coterie:0.8.0
       command: [coterie, snapshot, restore, "-", --data=/var/lib/coterie/node, --cluster=coterie, --force]
       stdin: true
       stdinOnce: true

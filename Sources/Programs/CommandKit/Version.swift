@@ -1,7 +1,7 @@
 import CPlatform
 
 /// The project's version. `scripts/lib/version.py` copies it into the wheel, the examples and the manual.
-package let programVersion = "0.7.0"
+package let programVersion = "0.8.0"
 
 /// The output of `coterie version` and `coterie --version`.
 package var versionText: String { "coterie \(programVersion)\(programCommit.map { " (\($0))" } ?? "")" }

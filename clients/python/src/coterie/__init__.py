@@ -15,7 +15,7 @@ from ._queues import Queue, Reservation
 from ._results import ShardResult
 from ._state import _observed
 
-__version__ = "0.7.0"
+__version__ = "0.8.0"
 
 __all__ = [
     "Checkpoint",

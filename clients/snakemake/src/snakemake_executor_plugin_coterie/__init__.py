@@ -7,7 +7,7 @@ from snakemake_interface_executor_plugins.settings import CommonSettings, Execut
 
 from ._executor import Executor
 
-__version__ = "0.7.0"
+__version__ = "0.8.0"
 __all__ = ["Executor", "ExecutorSettings", "common_settings"]
 
 
