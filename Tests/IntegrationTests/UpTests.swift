@@ -140,7 +140,7 @@ extension Integration {
                 let status = try await bench.run(["status", "--address", "127.0.0.1:\(try PortHolder.freePort())"])
                 #expect(status.code == 3, "\(status)")
                 #expect(try await clusters(bench).first?["alive"] == 0)
-                // Its name is free again, and what it left in /tmp goes.
+                // Its name is free again, and its directory goes, because that holds no work.
                 _ = try await up(bench, "--nodes", "1")
                 #expect(try await clusters(bench).map { $0["name"] } == ["coterie"])
                 #expect(!FileManager.default.fileExists(atPath: data))

@@ -8,6 +8,7 @@ import EventLoop
 import Glibc
 import Model
 import NodeCommands
+import Pods
 import SSHHosts
 import Transport
 import Wire
@@ -17,7 +18,7 @@ struct ClustersCommand: ParsableCommand {
         commandName: "clusters", abstract: "List this user's local clusters and logins.",
         discussion: """
             Commands without --address reach the one marked *: the one that `use` or `login` chose, else the one started last that \
-            still runs. COTERIE_CLUSTER=NAME chooses another.
+            still runs. COTERIE_CLUSTER=NAME chooses another. Stopped clusters whose data was kept are listed with their size.
 
             coterie clusters
             COTERIE_CLUSTER=shop coterie status
@@ -52,8 +53,14 @@ struct ClustersCommand: ParsableCommand {
         let logins = try SavedLogin.names.compactMap(SavedLogin.named).map {
             $0.document(isCurrent: $0.name == current)
         }
-        Invocation.show(["clusters": .array(items), "logins": .array(logins)]) { _ in
-            guard !items.isEmpty || !logins.isEmpty else {
+        let kept: [JSONValue] = ClusterFolders.kept(beside: records).map { data in
+            [
+                "name": JSONValue(LocalCluster.read(data)?.name), "data": .string(data),
+                "bytes": JSONValue(diskUsage(data)),
+            ]
+        }
+        Invocation.show(["clusters": .array(items), "logins": .array(logins), "kept": .array(kept)]) { _ in
+            guard !items.isEmpty || !logins.isEmpty || !kept.isEmpty else {
                 writeError(
                     HostConfiguration.find().map {
                         "coterie: no local cluster and no login; commands reach the agent of \($0.path)"
@@ -76,7 +83,17 @@ struct ClustersCommand: ParsableCommand {
                     login.list("addresses").first?.stringValue ?? "-", "-",
                     "\(login.cell("role")) until \(login.cell("expires"))")
             }
-            return table.text()
+            for item in kept {
+                let size: String = UsageText.bytes(Double(item.int("bytes")))
+                table.add("", item.cell("name"), "kept, \(size)", "-", "-", item.cell("data"))
+            }
+            let commands: String = """
+
+                Resume a kept cluster with: coterie up --detach --data DATA
+                Delete it with: coterie down --delete-data --data DATA
+
+                """
+            return table.text() + (kept.isEmpty ? "" : commands)
         }
     }
 }
@@ -87,7 +104,10 @@ struct DownCommand: ParsableCommand {
         abstract: "Stop a cluster that `up` started.",
         discussion: """
             Without a name the one that commands reach: started last, and still running. Nodes hand over and stop their pods; after 40 \
-            seconds they are killed, or later if a job's template gives its shards more time. A directory that `up` made itself is removed.
+            seconds they are killed, or later if a job's template gives its shards more time.
+
+            A directory that `up` chose itself is deleted, unless it has queue jobs, unfinished scatter jobs, unread results, checkpoints \
+            or volume claims, or cannot be read. Then it is kept, and the commands that resume and delete it are printed.
 
             A cluster of `up --hosts` is stopped through ssh, and keeps its data unless --delete-data is given. Hosts that cannot be \
             reached are named, and the exit code is 1. On a machine that does not know the cluster, name one of its hosts with --hosts.
@@ -102,7 +122,7 @@ struct DownCommand: ParsableCommand {
     @Argument(help: "The cluster's name; see `coterie clusters`.") var name: String?
     @Flag(help: "Stop all of them.") var all = false
     @Option(help: "The data directory of the cluster.") var data: String?
-    @Flag(help: "For a cluster of `up --hosts`: also delete the directories that `up` made, and the login.")
+    @Flag(help: "Also delete all that `up` has made for the cluster, with its jobs and results.")
     var deleteData: Bool = false
     @Option(help: ArgumentHelp("For a cluster of `up --hosts`: one or more of its hosts.", valueName: "hosts"))
     var hosts: [String] = []
@@ -124,15 +144,17 @@ struct DownCommand: ParsableCommand {
                 )
             }
         }
-        guard !deleteData else {
+        guard !deleteData || !all else {
             throw CoterieError(
-                .badInput, "down: --delete-data is for one cluster of up --hosts",
+                .badInput, "down: --delete-data is for one cluster",
                 hint: "name it; see: coterie clusters")
         }
         if all { return try DownCommand.stopAll(records) }
         let record = try chosen(among: records)
-        try Invocation.runLoop { loop in
-            Invocation.show(try await DownCommand.stop(record, loop: loop), human: DownCommand.text)
+        try Invocation.runLoop { [deleteData] loop in
+            let (document, fate) = try await DownCommand.stop(record, deleting: deleteData, loop: loop)
+            Invocation.show(document) { DownCommand.text($0) + (deleteData ? "deleted its data\n" : "") }
+            StoppedCluster(in: record.data).report(fate, name: record.name)
         }
         let others = records.filter { $0 != record && $0.isAlive }.map(\.name)
         if !others.isEmpty {
@@ -146,7 +168,11 @@ struct DownCommand: ParsableCommand {
     private static func stopAll(_ records: [ClusterRecord]) throws {
         try Invocation.runLoop { loop in
             var local: [JSONValue] = []
-            for record in records { local.append(try await DownCommand.stop(record, loop: loop)) }
+            for record in records {
+                let (document, fate) = try await DownCommand.stop(record, deleting: false, loop: loop)
+                StoppedCluster(in: record.data).report(fate, name: record.name)
+                local.append(document)
+            }
             var remote: [JSONValue] = []
             for record in try HostsRecord.names.compactMap(HostsRecord.named) {
                 remote.append(try await HostsDown(record, loop: loop).stop(deleting: false))
@@ -192,7 +218,7 @@ struct DownCommand: ParsableCommand {
         if let data {
             let directory = absolutePath(data)
             if let record = records.first(where: { $0.data == directory }) { return record }
-            guard !NodeProcess.directories(of: directory).isEmpty else {
+            guard !NodeProcess.directories(of: directory).isEmpty || LocalCluster.read(directory) != nil else {
                 throw CoterieError(.notFound, "there is no cluster in \(directory)", hint: "see: coterie clusters")
             }
             return ClusterRecord(name: LocalCluster.read(directory)?.name ?? directory, data: directory, starter: 0)
@@ -221,25 +247,31 @@ struct DownCommand: ParsableCommand {
         // If no cluster is running, choose the last registered cluster, so that `down` cleans up after it.
         guard let record = try ClusterRegistry.current() ?? records.last else {
             throw CoterieError(
-                .noCluster, "no cluster that coterie up started runs", hint: "name its directory with --data")
+                .noCluster, "no cluster that coterie up started runs",
+                hint: "name its directory with --data; see: coterie clusters")
         }
         return record
     }
 
-    /// Stops the nodes and removes the cluster from the registry.
-    private static func stop(_ record: ClusterRecord, loop: EventLoop) async throws(CoterieError) -> JSONValue {
+    /// Stops the nodes, keeps or deletes their data, and removes the cluster from the registry.
+    private static func stop(_ record: ClusterRecord, deleting: Bool, loop: EventLoop) async throws -> (
+        JSONValue, StoppedCluster.Fate
+    ) {
         let running = record.runningNodes
         let work: RunningWork = await RunningWork(inDirectories: running.map(\.directory), loop: loop)
         work.announce()
         await work.saveCheckpoints(inDirectories: running.map(\.directory), loop: loop)
         try NodeProcess.stop(running, with: work)
-        try ClusterRegistry.update { (records: inout [ClusterRecord]) throws(CoterieError) in
-            ClusterRegistry.forget(record, in: &records)
-        }
-        return [
+        let stopped: StoppedCluster = StoppedCluster(in: record.data)
+        if deleting { try stopped.delete() }
+        let fate: StoppedCluster.Fate = deleting ? .deleted : stopped.settle()
+        try ClusterRegistry.forget(record.data)
+        let document: JSONValue = [
             "name": .string(record.name), "stopped": JSONValue(running.count), "data": .string(record.data),
             "pids": .array(running.map { JSONValue(Int($0.pid)) }), "stoppedShards": .int(work.shards),
+            "kept": .bool(fate != .deleted),
         ]
+        return (document, fate)
     }
 
     private static func text(_ stopped: JSONValue) -> String {

@@ -19,8 +19,8 @@ struct UpCommand: ParsableCommand {
         commandName: "up",
         abstract: "Start a cluster of agents on this machine, or on your hosts.",
         discussion: """
-            Ctrl-C stops every node and leaves nothing, unless --data names a directory to keep. With --detach the cluster runs on in \
-            the background, until `coterie down`. Without --name a second cluster gets a name of its own, such as coterie-2.
+            Ctrl-C stops every node, and keeps or deletes the data as `coterie down` does. With --detach the cluster runs on in \
+            the background, until `coterie down`. A new cluster is empty; --data resumes a kept one. Without --name a second cluster gets a name of its own, such as coterie-2.
 
             With the name or the directory of a cluster that runs, its dead nodes are started again, and more nodes are added if \
             --nodes asks for them.
@@ -47,7 +47,7 @@ struct UpCommand: ParsableCommand {
     var workers: [String] = []
     @Option(
         help:
-            "Where the nodes keep their data (default: a directory in /tmp that goes with the cluster; on hosts, /var/tmp)."
+            "Where the nodes keep their data (default: a new directory in ~/.local/state/coterie/clusters; on hosts, /var/tmp)."
     )
     var data: String?
     @Option(

@@ -14,9 +14,12 @@ extension ClusterRegistry {
     package static func update<Value>(
         _ change: (inout [ClusterRecord]) throws(CoterieError) -> Value
     ) throws(CoterieError) -> Value {
-        try makeDirectory(DefaultPaths.stateDirectory, mode: 0o700)
+        let hint: String = "set XDG_STATE_HOME to a folder that you can write"
+        do { try makeDirectory(DefaultPaths.stateDirectory, mode: 0o700) } catch {
+            throw CoterieError(error.code, error.message, hint: hint)
+        }
         let lock = open(path + ".lock", O_RDWR | O_CREAT | O_CLOEXEC, 0o600)
-        guard lock >= 0 else { throw CoterieError(.failed, "cannot open \(path).lock: \(errnoMessage())") }
+        guard lock >= 0 else { throw CoterieError(.failed, "cannot open \(path).lock: \(errnoMessage())", hint: hint) }
         defer { close(lock) }
         while flock(lock, LOCK_EX) != 0 {
             guard errno == EINTR else { throw CoterieError(.failed, "cannot lock \(path).lock: \(errnoMessage())") }
@@ -37,18 +40,9 @@ extension ClusterRegistry {
         return value
     }
 
-    /// Removes a cluster whose nodes have ended. Also deletes the data if `coterie up` had created a temporary
-    /// directory for it.
-    package static func forget(_ record: ClusterRecord, in records: inout [ClusterRecord]) {
-        records.removeAll { $0.data == record.data }
-        removeIfTemporary(record.data)
-    }
-
-    static func removeIfTemporary(_ data: String) {
-        // Delete the directory only if its description says that it is temporary and its path has the temporary prefix.
-        // Requiring both ensures that a directory chosen by the user is never deleted.
-        guard LocalCluster.read(data)?.isTemporary ?? false, data.hasPrefix(temporaryPrefix) else { return }
-        removeRecursively(data)
+    /// Removes a cluster whose nodes have ended. Its directory is left to ``StoppedCluster``.
+    package static func forget(_ data: String) throws(CoterieError) {
+        try update { (records: inout [ClusterRecord]) throws(CoterieError) in records.removeAll { $0.data == data } }
     }
 
     /// Returns `wanted` if no local cluster and no login has that name, else `wanted` with the first free number.

@@ -50,6 +50,10 @@ package final class ClusterRun {
             for watcher in watchers { watcher.close() }
             alarm.close()
         }
+        for record in plan.ended {
+            let stopped: StoppedCluster = StoppedCluster(in: record.data)
+            stopped.report(stopped.settle(), name: "the earlier cluster \(record.name)")
+        }
         do {
             let hasScopes: Bool = await UserScope.isAvailable(loop: loop)
             for index in nodes.indices where !plan.running.contains(index) { try start(index, inScope: hasScopes) }
@@ -83,17 +87,15 @@ package final class ClusterRun {
         if failed {
             // Another `coterie up` may have restarted some of the nodes. Leave them running.
             guard NodeProcess.all(in: data).isEmpty else { return }
-            // The next `coterie up` or `coterie down` removes the cluster from the registry, and its data if they are
-            // temporary.
+            // The next `coterie up` or `coterie down` removes the cluster from the registry.
             throw CoterieError(.failed, "all nodes have ended", hint: "see their logs: \(data)/node*/agent.log")
         }
         await stopAll()
         // Another `coterie up` may have restarted a node that had ended. Stop that one too.
         try NodeProcess.stop(NodeProcess.all(in: data))
-        try ClusterRegistry.update { (records: inout [ClusterRecord]) throws(CoterieError) in
-            records.removeAll { $0.data == data }
-        }
-        ClusterRegistry.removeIfTemporary(data)
+        let stopped: StoppedCluster = StoppedCluster(in: data)
+        stopped.report(stopped.settle(), name: plan.name)
+        try ClusterRegistry.forget(data)
     }
 
     // MARK: - Processes

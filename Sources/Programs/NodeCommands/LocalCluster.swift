@@ -13,6 +13,9 @@ import Wire
 
 /// A node of a local cluster, with its directory and ports.
 package struct LocalNode: Sendable {
+    /// The longest path of `socket`. It leaves room for the longer names of a node's other sockets.
+    static let socketBytes: Int = 100
+
     var name: String
     package var directory: String
     var streams: UInt16
@@ -75,8 +78,10 @@ package struct LocalCluster: Sendable {
     package var nodes: [LocalNode]
     /// The number of nodes at the first start. The nodes that bootstrap the cluster are chosen from these.
     var founders: Int
-    /// True if `coterie up` created the directory itself. The directory is then deleted with the cluster.
+    /// True if `coterie up` chose the directory itself. It is then deleted with the cluster, unless that holds work.
     package var isTemporary: Bool
+    /// The names in the directory that `up` has created, besides the description. `.` is the directory itself.
+    var made: [String] = []
     package var hasHTTP = true
     var hasQueue = true
     /// Additional flags for every agent.
@@ -98,8 +103,14 @@ package struct LocalCluster: Sendable {
             return LocalNode(
                 number, in: data, streams: port(ports[0]), http: port(ports[1]), queue: port(ports[2]))
         }
+        let isTemporary: Bool = document["temporary"] == .bool(true)
+        let possible: [String] = [".", "cluster.key"] + nodes.map(\.name)
+        // Releases up to 0.7.0 wrote no list.
+        let listed: [String] =
+            document["made"]?.arrayValue?.compactMap(\.stringValue) ?? Array(possible.dropFirst(isTemporary ? 0 : 1))
         return LocalCluster(
-            data: data, name: name, nodes: nodes, founders: founders, isTemporary: document["temporary"] == .bool(true),
+            data: data, name: name, nodes: nodes, founders: founders, isTemporary: isTemporary,
+            made: possible.filter(listed.contains),
             hasHTTP: document["http"] != .bool(false), hasQueue: document["queue"] != .bool(false),
             flags: document.list("flags").compactMap(\.stringValue))
     }
@@ -111,7 +122,7 @@ package struct LocalCluster: Sendable {
         let document: JSONValue = [
             "cluster": .string(name), "founders": JSONValue(founders), "ports": .array(ports),
             "temporary": .bool(isTemporary), "http": .bool(hasHTTP), "queue": .bool(hasQueue),
-            "flags": .array(flags.map { .string($0) }),
+            "flags": .array(flags.map { .string($0) }), "made": .strings(made),
         ]
         try writeFileDurably(data + "/cluster.json", Array((document.text() + "\n").utf8), mode: 0o600)
     }

@@ -52,7 +52,7 @@ package struct RecoverCommand: ParsableCommand {
                 "finished what was begun earlier\n" + setAside.map { "what was there before: \($0)\n" }.joined()
             }
         }
-        let found = try Survivor(directory, cluster: cluster)
+        let (found, image): (Survivor, SavedState) = try RecoverCommand.read(directory, cluster: cluster)
         var system = SystemRandomNumberGenerator()
         guard let lineage = (try LineageFile.read(path) ?? .original).successor(using: &system) else {
             throw CoterieError(.failed, "this cluster was recovered too often")
@@ -63,11 +63,11 @@ package struct RecoverCommand: ParsableCommand {
         let position = LogPosition(index: index, term: max(found.hardState.term, found.last.term) + 1)
         let contents = Refounding.Contents(
             cluster: found.cluster, lineage: lineage, position: position,
-            state: found.image.beginning(
+            state: image.beginning(
                 at: index, keys: try directory.keyRegister(), node: directory.id,
                 members: found.configuration.members.count))
         let setAside = try Refounding.begin(contents, in: directory)
-        let summary = found.image.summary
+        let summary = image.summary
         let document: JSONValue = [
             "recovered": true, "data": .string(absolutePath(path)), "node": .string(directory.id.description),
             "lineage": .string(hexadecimal(lineage.rawValue)), "epoch": JSONValue(lineage.epoch),
@@ -76,20 +76,33 @@ package struct RecoverCommand: ParsableCommand {
             "damage": .array(found.damage.map { .string($0) }), "contents": SnapshotInspect.contents(summary),
             "setAside": .array(setAside.map { .string($0) }),
         ]
-        Invocation.show(document) { _ in RecoverCommand.text(found, lineage, path, setAside) }
+        Invocation.show(document) { _ in RecoverCommand.text(found, summary, lineage, path, setAside) }
     }
 
     /// Where the log of a stopped node ends, and who votes there: `{"lastTerm","lastIndex","voters":[ID]}`.
     package static func endOfLog(in path: String) throws -> JSONValue {
-        let found: Survivor = try Survivor(try DataDirectory(path: path), cluster: nil)
+        let found: Survivor = try read(try DataDirectory(path: path), cluster: nil).0
         return [
             "lastTerm": JSONValue(found.last.term), "lastIndex": JSONValue(found.last.index),
             "voters": .strings(found.configuration.voters.map(\.description)),
         ]
     }
 
-    private static func text(_ found: Survivor, _ lineage: Lineage, _ path: String, _ setAside: [String]) -> String {
-        let summary = found.image.summary
+    private static func read(_ directory: DataDirectory, cluster: String?) throws -> (Survivor, SavedState) {
+        let found: Survivor = try Survivor(directory, of: directory.id, cluster: cluster)
+        guard found.last.index > 0 else {
+            let why: String =
+                found.damage.isEmpty ? "this node had not joined yet" : found.damage.joined(separator: "; ")
+            throw CoterieError(
+                .notFound, "the log in \(directory.path) holds nothing: \(why)",
+                hint: "choose another survivor, or restore a backup")
+        }
+        return (found, try found.replay())
+    }
+
+    private static func text(
+        _ found: Survivor, _ summary: SavedState.Summary, _ lineage: Lineage, _ path: String, _ setAside: [String]
+    ) -> String {
         let last = found.last
         let known = found.hardState.commit
         var text = "kept everything through entry \(last.index) of term \(last.term): \(summary.jobs) jobs in "
@@ -105,69 +118,5 @@ package struct RecoverCommand: ParsableCommand {
         text += "until they are reset (coterie reset --force --data DIR, which keeps their volumes)\n"
         for place in setAside { text += "what was there before: \(place)\n" }
         return text + "start its service, or: coterie agent --data \(path)\n"
-    }
-}
-
-/// The data that can still be read from a node's disk, damaged or not.
-private struct Survivor {
-    var cluster: UInt64
-    var image: SavedState
-    var last: LogPosition
-    var hardState: HardState
-    /// The voters and learners at the end of the log.
-    var configuration: RaftConfiguration
-    /// Descriptions of the damage, for people.
-    var damage: [String] = []
-
-    init(_ directory: DataDirectory, cluster name: String?) throws {
-        let disk = try PosixDisk(path: directory.journalPath, create: false)
-        let named = name.map { JournalIdentity(cluster: stableHash($0), node: directory.id) }
-        guard let identity = try named ?? Journal.identity(disk: disk) else {
-            throw CoterieError(
-                .failed, "the journal in \(directory.path) does not tell to which cluster it belongs",
-                hint: "name it with --cluster")
-        }
-        cluster = identity.cluster
-        let store = SnapshotStore(
-            disk: try PosixDisk(path: directory.snapshotsPath, create: true), cluster: identity.cluster)
-        let (newest, damaged) = try store.newest()
-        damage = damaged.map { "snapshot \($0) does not check out and is not used" }
-        let recovered: RecoveredJournal
-        do throws(JournalError) {
-            recovered = try Journal.read(
-                disk: disk, identity: JournalIdentity(cluster: identity.cluster, node: directory.id),
-                snapshot: newest?.metadata ?? .none)
-        } catch {
-            throw CoterieError(.failed, "the journal in \(directory.path) cannot be read: \(error)")
-        }
-        if case .damaged(let places) = recovered.outcome { damage += places.map(\.description) }
-        var image = SavedState()
-        if let newest {
-            var bytes: [UInt8] = []
-            guard try store.readData(newest, { bytes += $0 }) else {
-                throw CoterieError(.failed, "the snapshot \(newest.name) changed while it was read")
-            }
-            image = try SavedState(decoding: bytes)
-        }
-        let log = recovered.log
-        for entry in log.entries where entry.index > log.snapshot.index {
-            guard image.apply(entry) != nil, image.level <= FeatureLevel.highest else {
-                throw CoterieError(
-                    .failed, "entry \(entry.index) of the log was written by a newer release",
-                    hint: "recover with the release that this node ran last")
-            }
-        }
-        guard log.last.index > 0 else {
-            let why: String = damage.isEmpty ? "this node had not joined yet" : damage.joined(separator: "; ")
-            throw CoterieError(
-                .notFound, "the log in \(directory.path) holds nothing: \(why)",
-                hint: "choose another survivor, or restore a backup")
-        }
-        self.image = image
-        let newestConfiguration: RaftConfiguration? = log.entries.last { $0.kind == .configuration }
-            .flatMap { try? RaftConfiguration(decoding: $0.payload) }
-        configuration = newestConfiguration ?? log.snapshot.configuration
-        last = log.last
-        hardState = log.hardState
     }
 }

@@ -46,19 +46,18 @@ package struct UpPlan: Sendable {
     var detach: Bool
     /// True if this start bootstraps the cluster.
     var isFirstStart: Bool
-    /// True if the data directory was created for this start.
-    var isNew: Bool
     /// Names of the user's other running clusters.
     var others: [String]
+    /// The clusters that were removed from the registry because their nodes had ended, as after a reboot.
+    var ended: [ClusterRecord]
 
     /// Chooses name, directory and ports, and adds the cluster to the registry. The registry is locked, so that no
     /// other command chooses the same name or ports.
     package static func make(_ wish: Wish) throws(CoterieError) -> UpPlan {
         try ClusterRegistry.update { (records: inout [ClusterRecord]) throws(CoterieError) -> UpPlan in
             let known = records.first { wish.data == nil ? $0.name == wish.name : $0.data == wish.data }
-            for record in records where record != known && !record.isAlive {
-                ClusterRegistry.forget(record, in: &records)
-            }
+            let ended: [ClusterRecord] = records.filter { $0 != known && !$0.isAlive }
+            records.removeAll(where: ended.contains)
             let others = records.filter { $0 != known }
             if let known, known.isHeld, known.runningNodes.isEmpty {
                 throw CoterieError(
@@ -72,7 +71,7 @@ package struct UpPlan: Sendable {
             }
             let isNew = wish.data == nil && known == nil
             let data: String
-            if let chosen = wish.data ?? known?.data { data = chosen } else { data = try makeTemporaryDirectory() }
+            if let chosen = wish.data ?? known?.data { data = chosen } else { data = try ClusterFolders.make() }
             do throws(CoterieError) {
                 let stored = LocalCluster.read(data)
                 // The name given at the first start is permanent.
@@ -88,7 +87,8 @@ package struct UpPlan: Sendable {
                 records.append(ClusterRecord(name: name, data: data, starter: getpid()))
                 return UpPlan(
                     name: name, cluster: cluster, running: running, detach: wish.detach || !running.isEmpty,
-                    isFirstStart: stored == nil, isNew: isNew, others: others.map(\.name))
+                    isFirstStart: stored == nil, others: others.map(\.name),
+                    ended: ended.filter { realPath($0.data) != realPath(data) })
             } catch {
                 if isNew { removeRecursively(data) }
                 throw error
@@ -100,6 +100,7 @@ package struct UpPlan: Sendable {
     private static func settle(
         _ wish: Wish, name: String, data: String, stored: LocalCluster?, others: [ClusterRecord]
     ) throws(CoterieError) -> (LocalCluster, running: Set<Int>) {
+        let isMade: Bool = wish.data == nil && stored == nil || access(data, F_OK) != 0
         try makeDirectory(data, mode: 0o700)
         let directories = NodeProcess.directories(of: data)
         let count = max(stored?.nodes.count ?? 0, directories.count)
@@ -129,10 +130,14 @@ package struct UpPlan: Sendable {
             cluster.hasQueue = wish.hasQueue
             cluster.flags = wish.flags
         }
-        if let last = cluster.nodes.last, last.socket.utf8.count > 100 {
+        if let last = cluster.nodes.last, last.socket.utf8.count > LocalNode.socketBytes {
             throw CoterieError(
                 .badInput, "--data \(data): the path is too long for the nodes' sockets", hint: "choose a shorter one")
         }
+        let missing: [String] = (["cluster.key"] + cluster.nodes.map(\.name)).filter {
+            access(data + "/" + $0, F_OK) != 0
+        }
+        cluster.made += ((isMade ? ["."] : []) + missing).filter { !cluster.made.contains($0) }
         // Prefer the key in the nodes' directories to the cluster's key file, because `coterie key rotate` may have
         // replaced it.
         if let kept = directories.lazy.compactMap({ try? KeyFile.read($0 + "/keys/cluster.key") }).first {
@@ -150,9 +155,10 @@ package struct UpPlan: Sendable {
     func undo() {
         // Nodes that were running before continue to run.
         guard running.isEmpty else { return }
-        _ = try? ClusterRegistry.update { (records: inout [ClusterRecord]) throws(CoterieError) in
-            records.removeAll { $0.data == cluster.data }
-        }
-        if isNew { removeRecursively(cluster.data) }
+        try? ClusterRegistry.forget(cluster.data)
+        // A cluster that could not be resumed stays, because the user may need its logs.
+        guard isFirstStart else { return }
+        let stopped: StoppedCluster = StoppedCluster(in: cluster.data)
+        stopped.report(stopped.settle(), name: name)
     }
 }

@@ -109,7 +109,7 @@ public final class DataDirectory: DataPaths {
     }
 
     /// Locks the directory until the returned descriptor is closed.
-    static func acquireLock(_ path: String) throws(CoterieError) -> Int32 {
+    package static func acquireLock(_ path: String) throws(CoterieError) -> Int32 {
         try DataDirectory.checkOwner(path)
         let lockPath = path + "/lock"
         let descriptor = open(lockPath, O_RDWR | O_CREAT | O_CLOEXEC, 0o600)

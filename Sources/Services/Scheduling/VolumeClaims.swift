@@ -46,6 +46,8 @@ public struct VolumeClaims: Sendable {
 
     public init() {}
 
+    public var count: Int { table.count }
+
     /// Where a pod can run as far as its claims are concerned.
     enum Place: Hashable, Sendable {
         case anywhere
