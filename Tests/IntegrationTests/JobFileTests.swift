@@ -91,6 +91,13 @@ extension Integration {
                 try await job.saveFiles(to: cluster.directory + "/saved")
                 #expect(try await cluster.shell("cat saved/a saved/c").stdout == "1\n2\n")
                 #expect(try await job.result(ofShard: 0)?.discarded == "b")
+                let input: String = cluster.directory + "/saved/a"
+                let replacing = try await client.scatter("echo 3 > $COTERIE_OUT/a", over: .files([input]))
+                _ = try await cluster.shell("echo edited > saved/a")
+                await #expect(throws: (any Error).self) {
+                    try await replacing.saveFiles(to: cluster.directory + "/saved")
+                }
+                #expect(try await cluster.shell("cat saved/a saved/a.~shard-0~").stdout == "edited\n3\n")
             }
         }
 

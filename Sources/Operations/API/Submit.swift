@@ -50,6 +50,17 @@ package struct SubmitRequest {
 
     package init(_ spec: ScatterGatherSpec, input: Input) { (self.spec, self.input) = (spec, input) }
 
+    /// The files of this machine that the job is given.
+    var localPaths: [String] {
+        let inputs: [String] =
+            switch input {
+            case .stream(let input): input.localPath.map { [$0] } ?? []
+            case .files(let shards): shards.flatMap(\.localPaths)
+            case .inline, .later: []
+            }
+        return inputs + files.compactMap(\.localPath)
+    }
+
     var allFiles: [TreeFile] {
         files + spec.files.sorted { $0.key < $1.key }.map { TreeFile($0.key, bytes: $0.value, isExecutable: false) }
     }
@@ -213,6 +224,11 @@ extension ClusterAPI {
         definition.skipped = request.skipped
         definition.chain = try await chain(of: request)
         definition.retention = try await retention(of: request)
+        // The console's jobs get their files later, from another machine.
+        let uploaded: UploadedFiles? =
+            if case .later = request.input { nil } else {
+                await .of(request.localPaths, chain: definition.chain, on: loop)
+            }
         let handle = handle(id, dialsAtOnce: request.dialsAhead)
         do throws(CoterieError) {
             if let key {
@@ -225,6 +241,7 @@ extension ClusterAPI {
             handle.close()
             throw error
         }
+        uploaded.map(handle.remember(_:))
         handle.resumesJob = true
         handle.keepFeeding()
         let admission = LoopFuture(on: loop) { () throws(CoterieError) in try await requireRoom(handle) }
@@ -236,6 +253,7 @@ extension ClusterAPI {
         let upload = LoopFuture(on: loop) { () throws(CoterieError) -> [InputWarning] in
             do throws(CoterieError) {
                 try await admission.value()
+                _ = try await handle.uploads?.value()
                 return try await sending.value()
             } catch {
                 try handle.checkOpen()
@@ -347,6 +365,7 @@ extension ClusterAPI {
         retry.leaf = request.leaf
         retry.merge = request.merge
         try await handle.checkStored { _ in request.archive }
+        await handle.remember(further: request.files.compactMap(\.localPath))
         retry.files = request.archive.isEmpty ? try await handle.store(files: request.files) : request.archive
         let earlier: ScatterJob = handle.job
         if let key {

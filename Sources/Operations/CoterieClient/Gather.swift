@@ -67,9 +67,9 @@ public struct Gather: Sendable, Identifiable {
     }
 
     /// Waits for the job's end, and writes the files that its shards and its merge have put into `$COTERIE_OUT` to a
-    /// directory, as `--out` does. It throws if the job failed or was cancelled, or if two shards wrote a file with the
-    /// same name, but writes the files of the finished shards first. It warns on standard error if shards are missing,
-    /// or if the directory contains other files.
+    /// directory, as `--out` does. It throws if the job failed or was cancelled, if two shards wrote a file with the
+    /// same name, or if a file would replace an input that was edited after its upload, but writes the files of the
+    /// finished shards first. It warns on standard error if shards are missing, or if the directory contains other files.
     public func saveFiles(to directory: String) async throws {
         try await withHandle { handle, _ in
             handle.follow()

@@ -152,6 +152,7 @@ final class ResultReading {
     /// Waits for the job's end, and installs the files of its shards and its merge.
     func installFiles(in folder: OutputFolder, onWarning: (String) -> Void) async throws(CoterieError) {
         let notes = ResultReader(handle, follows: true, onlyNotes: true)
+        folder.inputs = await handle.uploadedFiles()
         let delivery = FileDelivery(to: folder, on: handle.loop)
         while let result = try await notes.next(beforeWaiting: delivery.flush) { try await delivery.add(result) }
         try await delivery.flush()

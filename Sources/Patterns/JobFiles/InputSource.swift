@@ -46,6 +46,12 @@ package final class InputSource: @unchecked Sendable {
 
     deinit { if ownsDescriptor { close(descriptor) } }
 
+    /// The path of the input if that is a regular file, also as standard input.
+    package var localPath: String? {
+        let path: String? = ownsDescriptor && name != "/dev/stdin" ? name : realPath("/proc/self/fd/\(descriptor)")
+        return path.flatMap { fileStatus($0, followingLinks: true)?.kind == S_IFREG ? $0 : nil }
+    }
+
     /// Up to `limit` bytes, as soon as there are any. Empty at the end.
     package func read(limit: Int = 256 << 10) throws(CoterieError) -> [UInt8] {
         precondition(limit > 0)

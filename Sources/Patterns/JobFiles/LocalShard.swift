@@ -15,6 +15,15 @@ package enum LocalShard: Sendable {
     /// every combination of parameters.
     package var count: Int { if case .rows(let sheet, _) = self { sheet.rowCount } else { 1 } }
 
+    /// The files of this machine that the shard is made of.
+    package var localPaths: [String] {
+        switch self {
+        case .file(let file): [file.path]
+        case .bundle(_, let files): files.compactMap(\.localPath)
+        case .rows(let sheet, let trees): [sheet.name] + trees.values.joined().compactMap(\.localPath)
+        }
+    }
+
     /// Lists the contents of the folders among the files.
     /// - Parameter warn: is told what is left out of a folder.
     package static func list(_ files: [ShardFile], isStrict: Bool, warn: (String) -> Void) throws(CoterieError)

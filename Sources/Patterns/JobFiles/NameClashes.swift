@@ -1,9 +1,12 @@
-// Records the output files that were not delivered under their names, because other returned files have those.
+// Records the output files that were not delivered under their names, because other returned files or edited inputs
+// have those.
 import Model
 
 package struct NameClashes: Sendable {
     private var first: (problem: String, outcome: String)?
     private var count: Int = 0
+    private var firstEdit: String?
+    private var editCount: Int = 0
 
     package init() {}
 
@@ -19,6 +22,15 @@ package struct NameClashes: Sendable {
         add("this disk takes \(file) for \(other), so it is saved as \(place)", "all other files are delivered")
     }
 
+    /// Records a file that would have replaced the user's changes.
+    mutating func add(_ file: String, _ change: UploadedFiles.Change, resultOf shard: String, savedAs place: String) {
+        let problem: String =
+            change == .edited
+            ? "was edited after its upload" : "has changed since the job was submitted, and may be its input"
+        firstEdit = firstEdit ?? "\(file) \(problem), so it stays, and the file of \(shard) is saved as \(place)"
+        editCount += 1
+    }
+
     private mutating func add(_ problem: String, _ outcome: String) {
         first = first ?? (problem, outcome)
         count += 1
@@ -26,6 +38,14 @@ package struct NameClashes: Sendable {
 
     /// The error that reports the clashes; nil if there was none.
     package var error: CoterieError? {
+        guard let firstEdit else { return sharedNameError }
+        let more: String = editCount > 1 ? "; likewise \(editCount - 1) more" : ""
+        return CoterieError(
+            .conflict, firstEdit + more + (sharedNameError.map { "; also, " + $0.message } ?? ""),
+            hint: "all other files are delivered; compare the two, or submit the job again")
+    }
+
+    private var sharedNameError: CoterieError? {
         first.map { first in
             CoterieError(
                 .conflict,

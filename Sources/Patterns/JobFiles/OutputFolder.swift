@@ -8,7 +8,8 @@ import Transport
 /// each appears whole, and a damaged archive changes nothing. Files from before the job are replaced. No link is
 /// followed. If two shards write the same name, the first shard's file is kept, and ``clashes`` records the conflict so
 /// that the caller can report the delivery as failed. Two names that only this disk takes for one are such a conflict
-/// too, but the second file is kept under another name.
+/// too, but the second file is kept under another name. So is a file that would replace an input that was edited after
+/// its upload. A file gets no permission that the one it replaces lacked.
 ///
 /// Calls block. Make them on any thread, one at a time, including those of the installations.
 package final class OutputFolder: @unchecked Sendable {
@@ -23,8 +24,12 @@ package final class OutputFolder: @unchecked Sendable {
     private static let visitLimit: Int = 10_000
 
     package private(set) var clashes: NameClashes = NameClashes()
+    /// The local files that the job was given.
+    package var inputs: UploadedFiles = UploadedFiles()
 
     private let path: String
+    /// The absolute path without links, with a slash at its end.
+    private let root: String
     private let top: Int32
     private let describe: @Sendable (Int) -> String
     private var owners: [[UInt8]: Owner] = [:]
@@ -41,6 +46,7 @@ package final class OutputFolder: @unchecked Sendable {
             throw CoterieError(.badInput, "cannot write into \(path): \(errnoText())")
         }
         self.path = path
+        root = (realPath(path) ?? absolutePath(path)).pathComponents().reduce("/") { $0 + $1 + "/" }
         self.top = top
         self.describe = { $0 == OutputFolder.merge ? "the merge" : describe($0) }
     }
@@ -69,13 +75,15 @@ package final class OutputFolder: @unchecked Sendable {
             return CoterieError(
                 doubt: "the job has returned no file for \(path) (write them into $COTERIE_OUT)", code: .failed)
         }
+        // Without the list of inputs, the other files may be just those.
+        guard inputs.areKnown else { return nil }
         return otherFilesWarning().map {
-            CoterieError(doubt: $0 + " (remove them, or choose another folder)", code: .failed)
+            CoterieError(doubt: $0 + " (choose a folder for its results alone)", code: .failed)
         }
     }
 
     /// A warning if the directory has files that this job did not write, because they could be mistaken for results.
-    /// Hidden files are ignored.
+    /// Hidden files and the job's inputs are ignored.
     package func otherFilesWarning() -> String? {
         var (folders, others, visits): ([String], [String], Int) = ([""], [], 0)
         while let folder = folders.popLast(), visits < OutputFolder.visitLimit {
@@ -86,6 +94,7 @@ package final class OutputFolder: @unchecked Sendable {
                     if owner.isDirectory { folders.append(name + "/") }
                     continue
                 }
+                if inputs.contains(root + name) { continue }
                 visits += 1
                 if entry.mayBeDirectory, fileStatus(path + "/" + name)?.kind == S_IFDIR {
                     folders.append(name + "/")
@@ -117,6 +126,8 @@ package final class OutputFolder: @unchecked Sendable {
             self.folder = folder
             descriptor = opened
             modes = info.permissions
+            // The files in it do not have their final modes yet.
+            fchmod(opened, info.st_mode & 0o7700)
         }
 
         deinit {
@@ -157,7 +168,7 @@ package final class OutputFolder: @unchecked Sendable {
             let items: [TreeWriter.Written] = staging.folder.withoutClashes(left, of: shard)
             staging.folder.respell(items, of: shard, unpackedBy: writer, in: staging.descriptor)
             for item in items { try staging.folder.check(item, of: shard) }
-            for item in items { try staging.folder.move(item, of: shard, from: staging.descriptor) }
+            for item in items { try staging.folder.move(item, of: shard, from: staging) }
             if items.count == left.count { left = left.filter(\.isDirectory) }
         }
 
@@ -231,10 +242,10 @@ package final class OutputFolder: @unchecked Sendable {
         let blocker: String = kind == S_IFDIR ? "a directory" : kind == S_IFLNK ? "a link" : "a file"
         throw CoterieError(
             .conflict, "cannot install \(shown(place)) of \(describe(shard)): \(blocker) has that name",
-            hint: "remove it, or choose another --out")
+            hint: "rename it, or choose another --out")
     }
 
-    private func move(_ item: TreeWriter.Written, of shard: Int, from staging: Int32) throws(CoterieError) {
+    private func move(_ item: TreeWriter.Written, of shard: Int, from staging: Staging) throws(CoterieError) {
         let place: [String] = respellings.place(of: item.path)
         let name: String = place.last ?? ""
         func failure() -> CoterieError {
@@ -247,10 +258,27 @@ package final class OutputFolder: @unchecked Sendable {
         if item.isDirectory {
             guard mkdirat(target, name, item.mode) == 0 || errno == EEXIST else { throw failure() }
         } else {
-            let source: Int32 = openDirectory(item.path.dropLast(), below: staging)
+            let source: Int32 = openDirectory(item.path.dropLast(), below: staging.descriptor)
             guard source >= 0 else { throw failure() }
             defer { close(source) }
-            guard renameat(source, item.name, target, name) == 0 else { throw failure() }
+            let old: String = root + place.joined(separator: "/")
+            let new: String = root + ([staging.name] + item.path).joined(separator: "/")
+            let replaced: stat? = UploadedFiles.status(old)
+            let change: UploadedFiles.Change? = replaced == nil ? nil : inputs.change(of: old)
+            if let replaced { OutputFolder.limitAccess(to: item.name, in: source, like: replaced) }
+            if change == nil {
+                guard renameat(source, item.name, target, name) == 0 else { throw failure() }
+                if inputs.contains(old) { inputs.add([old]) }
+            } else if let change, !OutputFolder.areEqual(old, new) {
+                let suffix: String = OutputFolder.freeSuffix(of: old, for: new, tag: OutputFolder.tag(of: shard))
+                guard renameat(source, item.name, target, name + suffix) == 0 else { throw failure() }
+                let saved: [String] = place.dropLast() + [name + suffix]
+                owners[Respellings.key(saved)] = Owner(shard: shard, isDirectory: false)
+                clashes.add(shown(place), change, resultOf: describe(shard), savedAs: shown(saved))
+            } else {
+                // An earlier delivery has put this content there.
+                unlinkat(source, item.name, 0)
+            }
         }
         var info = stat()
         if fstatat(target, name, &info, AT_SYMLINK_NOFOLLOW) == 0, info.st_ino != 0 { byInode[info.st_ino] = place }
@@ -259,6 +287,34 @@ package final class OutputFolder: @unchecked Sendable {
             owners[key] = Owner(shard: shard, isDirectory: item.isDirectory)
         }
         byLikeness[Respellings.likeness(place), default: []].append(place)
+    }
+
+    private static func areEqual(_ one: String, _ other: String) -> Bool {
+        linkTarget(other).map { $0 == linkTarget(one) } ?? ShardFile.areEqual(one, other)
+    }
+
+    /// The ending of a name beside `path` that is free, or has the content of `new` from an earlier delivery.
+    private static func freeSuffix(of path: String, for new: String, tag: String) -> String {
+        var (suffix, number): (String, Int) = (".~\(tag)~", 1)
+        while fileStatus(path + suffix) != nil, !areEqual(path + suffix, new) {
+            number += 1
+            suffix = ".~\(tag)-\(number)~"
+        }
+        return suffix
+    }
+
+    /// Takes from a regular file the permissions that `old` does not give. Disks without modes refuse these calls.
+    private static func limitAccess(to name: String, in directory: Int32, like old: stat) {
+        var new: stat = stat()
+        guard old.kind == S_IFREG, fstatat(directory, name, &new, AT_SYMLINK_NOFOLLOW) == 0, new.kind == S_IFREG else {
+            return
+        }
+        var mode: mode_t = new.permissions & old.permissions
+        // The members of another group had only the permissions of everybody.
+        if new.st_gid != old.st_gid, fchownat(directory, name, .max, old.st_gid, AT_SYMLINK_NOFOLLOW) != 0 {
+            mode &= 0o707 | (old.permissions & 0o7) << 3
+        }
+        if mode != new.permissions { fchmodat(directory, name, mode, 0) }
     }
 
     private func shown(_ place: [String]) -> String { ([path] + place).joined(separator: "/").debugDescription }

@@ -22,6 +22,8 @@ package struct TreeFile: Hashable, Sendable {
     package var entry: TarEntry
     package var source: Source
 
+    package var localPath: String? { if case .path(let path) = source { path } else { nil } }
+
     package init(entry: TarEntry, source: Source) {
         self.entry = entry
         self.source = source

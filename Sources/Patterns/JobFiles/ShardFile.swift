@@ -52,7 +52,8 @@ package struct ShardFile: Hashable, Sendable {
         return nil
     }
 
-    private static func areEqual(_ one: String, _ other: String) -> Bool {
+    /// Whether two regular files have the same content. Follows links.
+    static func areEqual(_ one: String, _ other: String) -> Bool {
         guard let a = fileStatus(one, followingLinks: true), let b = fileStatus(other, followingLinks: true),
             a.kind == S_IFREG, a.st_size == b.st_size
         else { return false }

@@ -2,6 +2,7 @@
 // up to date, and retries commands, reads and writes while the cluster is unavailable. A job's data is stored in blobs;
 // a blob is *released* when the cluster deletes it on purpose. Use the handle only from tasks on its loop.
 import EventLoop
+import JobFiles
 import Model
 import Protocol
 import ScatterCore
@@ -37,6 +38,8 @@ public final class JobHandle {
     /// Completes when the nodes have confirmed that they have room for this new job. Until then no input is committed,
     /// and no write is retried.
     package var admission: LoopFuture<Void>?
+    /// The local files that this client has given to the new job.
+    package var uploads: LoopFuture<UploadedFiles>?
     /// Set by the client that sends the job's input. If the job is cancelled while that client is away, the handle resumes
     /// it, and shows the cancellation only if that is refused.
     package var resumesJob: Bool = false

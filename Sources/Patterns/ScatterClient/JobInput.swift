@@ -26,6 +26,8 @@ package final class JobInput {
         unlink(template)
     }
 
+    package var localPath: String? { source.localPath }
+
     deinit { if copy >= 0 { close(copy) } }
 
     /// The next bytes at `offset`; empty at the end. Without a copy, the input can only be read sequentially.

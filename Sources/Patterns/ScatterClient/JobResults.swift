@@ -115,7 +115,7 @@ extension ScatterJob {
 
     /// Checks a folder that has received all files of this job. A strict job gets an error, any other a warning.
     package func check(_ folder: OutputFolder, on loop: EventLoop) async -> (doubt: CoterieError?, warning: String?) {
-        if refusesDoubts { return (await loop.blocking { folder.doubt() }, nil) }
+        if refusesDoubts, let doubt = await loop.blocking({ folder.doubt() }) { return (doubt, nil) }
         return (nil, await loop.blocking { folder.otherFilesWarning() })
     }
 }

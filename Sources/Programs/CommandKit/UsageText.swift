@@ -70,6 +70,7 @@ package enum UsageText {
     /// The keys of a scatter job's document that only nodes and root pods need, and that are hidden from people.
     private static let internalKeys: Set<String> = [
         "places", "placesWithRoom", "wantedPods", "podNodes", "leases", "graceMilliseconds", "hasHistory",
+        "filesGivenAtMilliseconds",
     ]
 
     static func reason(_ error: CoterieError) -> String {

@@ -175,6 +175,7 @@ package struct GatherResult: ParsableCommand {
             throw CoterieError(
                 .notFound, "shard \(shard) of gather \(id) has no result", hint: "see: coterie gather shards \(id)")
         }
+        await display.protectInputs(of: handle)
         let printer = ResultPrinter(display, line: ProgressLine())
         try await printer.showNotes(of: result)
         try await result.read(.output, printer.write)
@@ -185,6 +186,7 @@ package struct GatherResult: ParsableCommand {
                 .failed, result.head.failure.summary(label: result.head.label),
                 hint: result.failedAttempt.map { _ in "what it wrote: coterie gather logs \(id) --shard \(shard)" })
         }
+        if let clash = printer.clash { throw clash }
     }
 
     /// Saves the files of failed shards below `directory`. Does not wait for a running job.

@@ -38,6 +38,11 @@ struct JobDisplay {
         self.loop = loop
         folder = try flags.out.map { path throws(CoterieError) in try OutputFolder(path: path) }
     }
+
+    /// Call this before the first file is installed.
+    func protectInputs(of handle: JobHandle) async {
+        if let folder { folder.inputs = await handle.uploadedFiles() }
+    }
 }
 
 final class JobRun {

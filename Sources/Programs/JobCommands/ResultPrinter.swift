@@ -39,7 +39,7 @@ final class ResultPrinter {
     private var folderWarning: String?
     private var files = FileNotes()
     private let delivery: FileDelivery?
-    /// Whether two shards have written a file of the same name. Cached here, because another thread uses the output
+    /// Whether a returned file could not get its name. Cached here, because another thread uses the output
     /// folder while it installs files.
     private var hasClash = false
     /// The warning about the first result whose shell did not find a program, and the number of such results.
@@ -51,7 +51,7 @@ final class ResultPrinter {
         delivery = display.folder.map { FileDelivery(to: $0, on: display.loop) }
     }
 
-    /// The error if two shards have written a file of the same name, which fails the delivery.
+    /// The error if a returned file could not get its name, which fails the delivery.
     var clash: CoterieError? { display.folder?.clashes.error }
 
     /// Whether some output files have not been saved locally, so that the cluster must keep them.
@@ -65,6 +65,7 @@ final class ResultPrinter {
             line.report("scatter: continuing after \(place); for all of it: coterie gather result \(handle.id)")
         }
         position = (start, start)
+        await display.protectInputs(of: handle)
         let results = JobResults(handle, from: start, follows: display.follows, onlyNotes: isMerged)
         let reader = results.reader
         self.results = results

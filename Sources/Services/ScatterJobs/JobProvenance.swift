@@ -119,6 +119,12 @@ extension ScatterJob {
         provenance.flatMap { $0.submittedAt > 0 ? LogTime.seconds(milliseconds: $0.submittedAt) : nil }
     }
 
+    /// For a job that was given files of its client: when it was submitted, in milliseconds since 1970.
+    public var filesGivenAt: UInt64? {
+        guard spec.shardsAreFiles && chain.input == nil || !files.isEmpty else { return nil }
+        return provenance.flatMap { $0.submittedAt > 0 ? $0.submittedAt : nil }
+    }
+
     /// The label of one of the first failed shards; otherwise empty.
     public func label(ofFailed shard: Int) -> String {
         provenance?.notes.labels.first { $0.shard == shard }?.label ?? ""

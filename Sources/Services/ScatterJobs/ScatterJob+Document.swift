@@ -68,6 +68,7 @@ extension ScatterJob {
             "storedBytes": JSONValue(storedBytes),
         ])
         members.text("submittedAt", submittedAt)
+        members.value("filesGivenAtMilliseconds", filesGivenAt.map { JSONValue($0) })
         members.text("workerImage", unlessEmpty: image.identity)
         members.value("idleWorkers", census?.idleWorkers(for: self)?.document)
         members.text("account", unlessEmpty: sharedDirectory?.account ?? "")

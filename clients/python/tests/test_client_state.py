@@ -161,6 +161,19 @@ def test_a_file_that_the_worker_did_not_have_is_kept(tmp_path: Path) -> None:
     assert kept == {"log.csv": "header", "other": "old"}
 
 
+def test_a_shipped_file_that_was_edited_stays(tmp_path: Path) -> None:
+    write(tmp_path, {"edited": "old", "private": "old"})
+    (tmp_path / "private").chmod(0o600)
+    output = Output(tmp_path)
+    output.folders({name: tmp_path / name for name in ("edited", "private")})
+    (tmp_path / "edited").write_text("later")
+    assert output.write([File("edited", False, b"new"), File("private", False, b"new")], "a") == []
+    with pytest.raises(coterie.CoterieError, match="was edited after its upload"):
+        output.check()
+    assert {path.name: path.read_text() for path in tmp_path.iterdir()} == {"edited": "later", "edited.~a~": "new", "private": "new"}
+    assert (tmp_path / "private").stat().st_mode & 0o777 == 0o600
+
+
 def test_time_zone_locale_and_warnings(local: LocalCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(local.environment, "TZ", "JST-9")
     monkeypatch.setitem(local.environment, "LC_TIME", "POSIX")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -16,6 +17,7 @@ from ._files import _here
 from ._files._archive import StrPath, Tree, project_tree
 from ._files._doubts import strictly
 from ._files._shard_files import pack_rows, pack_shards
+from ._files._uploads import Uploads
 from ._files._windows import shipped_name
 from ._jobs import _chain
 from ._jobs._feeding import opening
@@ -72,7 +74,7 @@ def _template(template: StrPath | Mapping[str, object] | None) -> object:
 
 
 @contextlib.contextmanager
-def _input(options: Mapping[str, Any], shipped: Tree, query: dict[str, str]) -> Iterator[Upload]:
+def _input(options: Mapping[str, Any], shipped: Tree, query: dict[str, str], uploads: Uploads) -> Iterator[Upload]:
     input, args, patterns = options["input"], options["args"], options["shard_files"]
     if options["rows"] is not None:
         if input is not None:
@@ -81,7 +83,7 @@ def _input(options: Mapping[str, Any], shipped: Tree, query: dict[str, str]) -> 
     if patterns is not None:
         if input is not None:
             raise ValueError("shard_files cannot be combined with input")
-        with pack_shards(patterns, shipped, query) as archive:
+        with pack_shards(patterns, shipped, query, uploads) as archive:
             yield Upload(archive, is_archive=True)
         return
     if args is not None:
@@ -91,6 +93,8 @@ def _input(options: Mapping[str, Any], shipped: Tree, query: dict[str, str]) -> 
         if any("\0" in word for word in words):
             raise ValueError("an argument cannot contain a zero byte")
         input = "".join(f"{word}\0" for word in words)
+    name = input if isinstance(input, os.PathLike) else getattr(input, "name", None)
+    uploads.add([Path(name)] if isinstance(name, str | os.PathLike) else [])
     with upload_of(b"" if input is None else input) as upload:
         yield upload
 
@@ -139,12 +143,16 @@ class Cluster(Submitter, Maps):
         fields |= _here.fields(options["here"])
         with strictly(bool(options["strict"])):
             tree = project_tree(options["workdir"], options["files"])
+        uploads = Uploads()
+        uploads.inherit(_chain.source_ids(options))
+        uploads.add(tree.values())
         with (
             strictly(bool(options["strict"])),
-            _input(options, tree, query) as given,
+            _input(options, tree, query, uploads) as given,
             opening(self._transport, fields, tree) as job,
-            self._with_row_files(job, given, tree) if options["file_columns"] else contextlib.nullcontext(given) as upload,
+            self._with_row_files(job, given, tree, uploads) if options["file_columns"] else contextlib.nullcontext(given) as upload,
         ):
+            uploads.save(job.document)
             answer = send(job._transport, job_path(job.id), "input", upload, query)
             notes = job.warnings + answer["warnings"]
             if answer.get("compression") and not has_sharder and options["decompress"] is None:
@@ -155,13 +163,14 @@ class Cluster(Submitter, Maps):
                 warnings.warn(f"job {job.id}: {warning}", JobWarning, stacklevel=3)
         submitted = Job(self._transport, job.id)
         submitted._acknowledges = options["name"] is None and options["keep"] is None
+        submitted._uploads = uploads
         return submitted
 
     @contextlib.contextmanager
-    def _with_row_files(self, job: Job, sheet: Upload, shipped: Tree) -> Iterator[Upload]:
+    def _with_row_files(self, job: Job, sheet: Upload, shipped: Tree, uploads: Uploads) -> Iterator[Upload]:
         """Packs a sample sheet with the files that it names. The cluster parses the sheet, so that all clients read it alike."""
         files = job._transport.call("POST", f"{job_path(job.id)}/row-files", sheet)["files"]
-        with pack_rows(b"".join(sheet.chunks()), files, shipped) as archive:
+        with pack_rows(b"".join(sheet.chunks()), files, shipped, uploads) as archive:
             yield Upload(archive, is_archive=True)
 
     def job(self, id: str) -> Job:

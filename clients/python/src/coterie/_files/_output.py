@@ -5,7 +5,6 @@ from __future__ import annotations
 import io
 import itertools
 import os
-import secrets
 import shutil
 import tarfile
 from collections.abc import Iterator
@@ -14,6 +13,8 @@ from pathlib import Path, PurePosixPath
 from .._errors import CoterieError
 from ._archive import StrPath
 from ._places import Places, clash_error, is_real_folder
+from ._replacing import Replacer, create, staging
+from ._uploads import Uploads
 from ._windows import is_windows, usable_name
 
 #: The search for files that the job did not write ends after so many.
@@ -21,9 +22,9 @@ _OTHERS_LIMIT = 10_000
 
 
 class OutputFolder:
-    """Each file appears whole, and replaces one from before the job. No link is followed, and nothing is deleted."""
+    """Each file appears whole, and replaces an older one, except an edited input. No link is followed, and nothing is deleted."""
 
-    def __init__(self, directory: StrPath) -> None:
+    def __init__(self, directory: StrPath, inputs: Uploads | None = None) -> None:
         self._top = Path(directory)
         self._top.mkdir(parents=True, exist_ok=True)
         #: Who wrote each file or link.
@@ -32,14 +33,16 @@ class OutputFolder:
         self._folders: dict[PurePosixPath, str] = {}
         self._clashes: dict[str, None] = {}
         self._places = Places(self._top)
+        self._replacer = Replacer(inputs or Uploads())
 
     @property
     def clash(self) -> CoterieError | None:
-        """Why the delivery has failed, if two shards have written one name, or a file has not got its name on this disk."""
+        """Why the delivery has failed, if a file has not got its name: another shard, this disk or an edited input has prevented that."""
         if not self._clashes:
-            return self._places.error()
+            return self._replacer.error(also=self._places.error())
         remedy = "put the input's name, or with index= $COTERIE_SHARD, into the file's name"
-        return clash_error([*self._clashes, *self._places.problems], f"the first of each name and all other files are delivered; {remedy}")
+        outcome = f"the first of each name and all other files are delivered; {remedy}"
+        return self._replacer.error(also=clash_error([*self._clashes, *self._places.problems], outcome))
 
     def install(self, data: bytes, owner: str) -> None:
         """An archive with a name that cannot be used changes nothing. Names that another shard has written are left out."""
@@ -55,8 +58,7 @@ class OutputFolder:
                 for folder in (path, *path.parents) if entry.isdir() else path.parents:
                     self._folders.setdefault(folder, owner)
                 if not entry.isdir():
-                    self._write(archive, entry, target)
-                    self._places.note(target, owner)
+                    self._places.note(self._write(archive, entry, target, owner), owner)
                     self._owners[path] = owner
 
     def _is_taken(self, path: PurePosixPath, entry: tarfile.TarInfo, owner: str) -> bool:
@@ -75,20 +77,17 @@ class OutputFolder:
             target = self._places.find(part, is_folder := part != path or entry.isdir(), owner)
             if os.path.lexists(target) and is_real_folder(target) != is_folder:
                 message = f"cannot install {self._top / path} of {owner}: {target} is in the way"
-                raise CoterieError("conflict", message, "remove it, or choose another directory")
+                raise CoterieError("conflict", message, "rename it, or choose another directory")
 
-    def _write(self, archive: tarfile.TarFile, entry: tarfile.TarInfo, target: Path) -> None:
-        staged = target.with_name(f".coterie-{secrets.token_hex(8)}")
-        try:
+    def _write(self, archive: tarfile.TarFile, entry: tarfile.TarInfo, target: Path, owner: str) -> Path:
+        with staging(target) as staged:
             if entry.issym():
                 self._link(staged, entry.linkname, target)
             elif content := archive.extractfile(entry):
                 mode = 0o666 if is_windows() else entry.mode & 0o777  # There a read-only file could not be replaced by the next run.
-                with open(os.open(staged, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
+                with create(staged, mode, target) as file:
                     shutil.copyfileobj(content, file)
-            staged.replace(target)
-        finally:
-            staged.unlink(missing_ok=True)
+            return self._replacer.move(staged, target, owner)
 
     def _link(self, staged: Path, text: str, target: Path) -> None:
         try:
@@ -104,16 +103,19 @@ class OutputFolder:
         for directory, folders, files in os.walk(self._top):
             folders[:] = [name for name in folders if not name.startswith(".")]
             paths = (Path(directory, name) for name in files if not name.startswith("."))
-            yield from (path.relative_to(self._top).as_posix() for path in paths if not self._places.is_installed(path))
+            others = (path for path in paths if path not in self._replacer.inputs and not self._places.is_installed(path))
+            yield from (path.relative_to(self._top).as_posix() for path in others)
 
     def doubt(self) -> str | None:
         """Why a strict job fails: it has returned no file, or the folder has other files too."""
         if not self._owners:
             return f"no file was returned for {self._top} (write them into $COTERIE_OUT)"
-        return (warning := self.other_files_warning()) and f"{warning} (remove them, or choose another folder)"
+        if not self._replacer.inputs.are_known:  # The other files may be just its inputs.
+            return None
+        return (warning := self.other_files_warning()) and f"{warning} (choose a folder for its results alone)"
 
     def other_files_warning(self) -> str | None:
-        """A warning if the folder has files from before the job, which may be mistaken for its results."""
+        """A warning if the folder has files from before the job other than its inputs, which may be mistaken for its results."""
         if not (others := sorted(itertools.islice(self._others(), _OTHERS_LIMIT))):
             return None
         count = f"{'at least ' * (len(others) == _OTHERS_LIMIT)}{len(others)} file{'s' * (len(others) > 1)}"

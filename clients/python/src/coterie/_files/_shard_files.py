@@ -10,6 +10,7 @@ from typing import IO, Any
 
 from ._archive import Content, Source, StrPath, Tree, folder_contents, write_archive
 from ._doubts import doubt
+from ._uploads import Uploads
 from ._windows import with_slashes
 
 
@@ -83,15 +84,17 @@ def _entries(place: str, path: Path, shipped: Tree) -> list[tuple[str, Source]]:
     return entries
 
 
-def pack_shards(patterns: Iterable[StrPath], shipped: Tree, query: dict[str, str]) -> IO[bytes]:
+def pack_shards(patterns: Iterable[StrPath], shipped: Tree, query: dict[str, str], uploads: Uploads) -> IO[bytes]:
     """A temporary tar file with one file or folder for each shard. Adds to `query` what the request with it needs."""
     files = list(_files(patterns))
     if any(path.is_dir() for _, path in files):
         query["folders"] = "1"
-    return write_archive([entry for place, path in files for entry in _entries(place, path, shipped)])
+    entries = [entry for place, path in files for entry in _entries(place, path, shipped)]
+    uploads.add(source for _, source in entries)
+    return write_archive(entries)
 
 
-def pack_rows(sheet: bytes, files: Iterable[Mapping[str, Any]], shipped: Tree) -> IO[bytes]:
+def pack_rows(sheet: bytes, files: Iterable[Mapping[str, Any]], shipped: Tree, uploads: Uploads) -> IO[bytes]:
     """A temporary tar file with a sample sheet, and then the files and folders that the cluster has found in its cells."""
     entries: list[tuple[str, Source]] = [("sheet", Content(sheet))]
     for file in files:
@@ -99,4 +102,5 @@ def pack_rows(sheet: bytes, files: Iterable[Mapping[str, Any]], shipped: Tree) -
             place = f"the sample sheet, line {file['line']}, column {file['column']}"
             raise FileNotFoundError(f"{place}: there is no file or folder {file['path']!r}: paths start in the current directory")
         entries += _entries(file["name"], path, shipped)
+    uploads.add(source for _, source in entries)
     return write_archive(entries)

@@ -17,6 +17,8 @@ from pathlib import Path, PurePosixPath
 from .._protocol import DIRECTORY, POD_PROGRAMS, File
 from ._archive import Stamp, StrPath, Tree, stamp
 from ._places import Places
+from ._replacing import Replacer, create, staging
+from ._uploads import Uploads
 
 _MIRRORED_FOLDERS = 1000
 #: The clock of file times advances at least this often.
@@ -128,7 +130,7 @@ class TemporaryFiles:
 class Output:
     """Writes the files that calls return into the client's folder `out`. Safe across threads."""
 
-    def __init__(self, directory: StrPath) -> None:
+    def __init__(self, directory: StrPath, inputs: Uploads | None = None) -> None:
         self._directory = Path(directory).resolve()
         self._directory.mkdir(parents=True, exist_ok=True)
         self._lock = threading.Lock()
@@ -142,6 +144,7 @@ class Output:
         self._written: dict[str, Stamp | None] = {}
         self._replaced: Path | None = None
         self._places = Places(self._directory)
+        self._replacer = Replacer(inputs or Uploads())
 
     def folders(self, shipped: Tree) -> Tree:
         """The folders within `out`, which workers get empty, because a script often makes the folders for its calls' files."""
@@ -151,6 +154,8 @@ class Output:
             return isinstance(source, Path) and source.is_dir() and not folder.name.startswith((".", "__pycache__"))
 
         self._shipped = {name: stamp(source) for name, source in shipped.items() if isinstance(source, Path)}
+        with self._lock:
+            self._replacer.inputs.add(shipped.values())
         found = [self._directory]
         for folder in itertools.islice(found, _MIRRORED_FOLDERS):
             with contextlib.suppress(OSError):
@@ -167,7 +172,7 @@ class Output:
                     raise ValueError(f"{worker} returned the file {file.path}, which is not within {self._directory}")
                 path, digest = self._places.claim(name, False, worker), hashlib.sha256(file.data).digest()
                 other, other_digest = self._writers.get(file.path, (worker, digest))
-                is_unseen = path.is_file() and stamp(path) != self._shipped.get(file.path)
+                is_unseen = path.is_file() and stamp(path) != self._shipped.get(file.path) and not self._replacer.inputs.change_of(path)
                 if is_unseen and stamp(path) != self._written.get(file.path):
                     notes += self._keep(file, path)
                 elif is_unseen and other != worker and other_digest != digest:
@@ -176,8 +181,13 @@ class Output:
                     if not self._has_warned:
                         self._has_warned, kept = True, f"it has the last version, and {path.name}.~WORKER~ the others"
                         notes.append(f"several workers have written {path}, so {kept}: give each call files of its own")
-                _replace(path, file)
-                self._places.note(path, worker)
+                with staging(path) as staged:
+                    with create(staged, 0o777 if file.is_executable else 0o666, path) as content:
+                        content.write(file.data)
+                    saved = self._replacer.move(staged, path, worker)
+                self._places.note(saved, worker)
+                if saved != path:
+                    continue
                 if (outdated := f"{path}.~{worker}~") in self._versions:
                     self._versions.remove(outdated)
                     Path(outdated).unlink(missing_ok=True)
@@ -188,7 +198,8 @@ class Output:
     def check(self) -> None:
         """Raises if files have not got their names since the last check."""
         with self._lock:
-            error, self._places.problems = self._places.error(), []
+            error = self._replacer.error(also=self._places.error())
+            self._places.problems, self._replacer.problems = [], []
         if error:
             raise error
 
@@ -207,19 +218,9 @@ class Output:
             self._replaced.mkdir(parents=True)
             (self._replaced.parent / ".gitignore").write_text("*\n")
             problem = f"a call has replaced {path} without having its content, so such files are kept in {self._replaced}"
-            notes.append(f"{problem}: ship a file that calls extend with files=, and remove old results first")
+            notes.append(f"{problem}: ship a file that calls extend with files=, or choose an empty folder")
         copy = self._replaced / path.relative_to(self._directory)
         copy.parent.mkdir(parents=True, exist_ok=True)
         names = itertools.chain([str(copy)], (f"{copy}.~{number}~" for number in itertools.count(1)))
         shutil.copy2(path, next(name for name in names if not os.path.exists(name)))
         return notes
-
-
-def _replace(path: Path, file: File) -> None:
-    temporary = path.with_name(f".coterie-{secrets.token_hex(6)}")
-    try:
-        with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o777 if file.is_executable else 0o666), "wb") as target:
-            target.write(file.data)
-        temporary.replace(path)
-    finally:
-        temporary.unlink(missing_ok=True)

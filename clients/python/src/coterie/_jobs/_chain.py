@@ -12,6 +12,12 @@ def _id(job: Job | str) -> str:
     return job.id if isinstance(job, Job) else job
 
 
+def source_ids(options: dict[str, Any]) -> list[str]:
+    """The jobs that the options name, after `take_fields`."""
+    ids = [id for keyword in ("file_from", "each", "after") for id in options[keyword] or ()]
+    return [*ids, *filter(None, [options["from_job"]])]
+
+
 def take_fields(options: dict[str, Any], query: dict[str, str]) -> dict[str, object]:
     """Returns the request's fields for `from_job`. The cluster cuts that data, so the options for cutting leave `options` and `query`."""
     if options["each"] is not None and not options["each"]:

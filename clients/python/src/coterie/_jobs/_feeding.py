@@ -40,6 +40,8 @@ class FedJob(Job):
 
     def __init__(self, transport: Transport, document: Mapping[str, Any]) -> None:
         super().__init__(transport.variant(transport.wait_limit, self.resume), document["id"])
+        #: The answer to the job's creation.
+        self.document = document
         #: The cluster's warnings about the job's options.
         self.warnings: list[str] = document.get("warnings", [])
         #: Does not resume the job.

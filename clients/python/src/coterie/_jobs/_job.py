@@ -17,6 +17,7 @@ from .._errors import CoterieError, JobFailed, JobWarning, log, shard_name
 from .._files._archive import StrPath, pack, project_tree
 from .._files._doubts import doubt_error, strictly
 from .._files._output import OutputFolder
+from .._files._uploads import Uploads
 from .._job_logs import Checkpoint, LogChunk, PastAttempt, RunningShard
 from .._results import ShardResult, unpack
 from . import _map_results
@@ -44,6 +45,8 @@ class Job(Retrier):
         self._has_read_output = self._has_read_shards = self._has_read_merge_files = False
         #: The run whose failed shards have been warned about.
         self._warned_run: int | None = None
+        #: The local files that this object's `submit` has given to the job.
+        self._uploads: Uploads | None = None
 
     def __repr__(self) -> str:
         return f"<coterie.Job {self.id}>"
@@ -104,9 +107,9 @@ class Job(Retrier):
         """Waits for the job, and writes what its shards and its merge have put into `$COTERIE_OUT` into a directory, as `--out` does.
 
         Raises `JobFailed` after writing the files of the finished shards if the job did not succeed, and a conflict after writing all
-        other files if two shards wrote one name. Other files stay, with a warning.
+        other files if two shards wrote one name, or an input was edited after its upload. Other files stay, with a warning.
         """
-        folder, failure = OutputFolder(directory), None
+        folder, failure = OutputFolder(directory, self._inputs()), None
         try:
             for result in self._results():
                 folder.install(result._archive, f"shard {result.shard}")
@@ -128,6 +131,9 @@ class Job(Retrier):
             raise doubt_error(f"job {self.id}: {doubt}", "failed")
         if self._has_read_output:
             self._acknowledge(status)
+
+    def _inputs(self) -> Uploads:
+        return self._uploads or Uploads.of(self._status(self._transport.patient()))
 
     def _await_success(self, transport: Transport, timeout: float | None) -> dict[str, Any]:
         if (status := self.wait(timeout))["state"] not in ("succeeded", "partial"):
@@ -344,6 +350,7 @@ class Job(Retrier):
         with strictly(bool(workdir or files) and _is_strict(self.status())):
             tree = project_tree(workdir, files)
         if tree:
+            self._inputs().add(tree.values())
             with pack(tree) as archive:
                 body["archive"] = send(self._transport.patient(), self._path, "retry-files", Upload(archive, is_archive=True), {})[
                     "archive"

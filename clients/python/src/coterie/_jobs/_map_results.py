@@ -8,6 +8,7 @@ from typing import Any
 from .._connection._transport import Transport
 from .._errors import CoterieError, JobFailed
 from .._files._archive import StrPath
+from .._files._uploads import Uploads
 from .._files._written import Output
 from .._protocol import LEAF, decode_outcomes, decode_stored
 from .._replies import _outcomes
@@ -34,7 +35,7 @@ def _results(transport: Transport, path: str) -> Iterator[ShardResult]:
 def values(transport: Transport, path: str, status: dict[str, Any], out: StrPath | None, default: object) -> list[Any]:
     if status["state"] != "succeeded" and default is ...:
         raise JobFailed(status)
-    found, output = [default] * (status["shards"]["total"] or 0), None if out is None else Output(out)
+    found, output = [default] * (status["shards"]["total"] or 0), None if out is None else Output(out, Uploads.of(status))
     warned: set[str] = set()
     printer = Printer()
     for result in _results(transport, path):

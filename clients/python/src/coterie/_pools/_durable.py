@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from .._connection._transport import Transport
 from .._files._archive import Tree
+from .._files._uploads import Uploads
 from .._jobs._job import Job, duration
 from .._jobs._map_results import MAP_LEAF
 from .._protocol import FRAME, STREAM_BYTES, VALUES, Batch, encode
@@ -69,11 +70,13 @@ class Maps:
         # Each node that cannot run the calls can cost a shard one attempt.
         fields["retries"] = min(100, 2 + len(self._transport.patient().call("GET", "/v1/members")["members"]))
         selection = environment.packages.selection()
-        tree = environment.tree(code, selection, ())
+        tree, uploads = environment.tree(code, selection, ()), Uploads()
+        uploads.add(tree.values())
         with (
             tempfile.TemporaryDirectory() as directory,
             opening_with(self._transport, fields, tree | _as_files(shipped, directory), environment.layers(selection, tree)) as job,
         ):
+            uploads.save(job.document)
             first = 0
             for frames in _requests(calls, shipped, options.get("call_timeout")):
                 job._transport.call("POST", f"{job._path}/shards", b"".join(frames), query={"first": first})
