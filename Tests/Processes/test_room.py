@@ -126,4 +126,4 @@ def test_up_passes_the_budget_on(programs, tmp_path):
         failed = coterie("scatter", "--index", "20", "--leaf", "head -c 2M /dev/zero", "--merge", "wc -c")
         assert "of 32 MiB" in failed.stderr, failed
     finally:
-        assert coterie("down", "budget").returncode == 0
+        assert coterie("down", "budget", "--delete-data").returncode == 0
