@@ -8,6 +8,8 @@ extension ContainerSpec {
     public static let ownDirectoryVariable: String = "COTERIE_OWN_DIRECTORY"
     /// The environment variable that has the container's directory on the host, in the root and the leaves of a plain job.
     public static let plainDirectoryVariable: String = "COTERIE_PLAIN_DIRECTORY"
+    /// The environment variable that is set in a root or leaf whose memory cgroup holds only its own container.
+    public static let ownCgroupVariable: String = "COTERIE_OWN_CGROUP"
     /// The environment variable that tells a root or leaf the niceness of its commands.
     public static let nicenessVariable: String = "COTERIE_COMMAND_NICENESS"
     /// The same for their soft resource limits, in a plain job.

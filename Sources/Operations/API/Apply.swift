@@ -13,7 +13,7 @@ public struct ApplyRequest: Sendable {
 
     public init(files: [ManifestFile]) throws(ManifestFailure) {
         self.files = files
-        draft = try files.parse(mayLackObjects: true)
+        draft = try files.parse(mayLackObjects: true).checkedForApply()
     }
 
     /// Lists the objects that applying would create or change. Needs no cluster.
@@ -71,7 +71,7 @@ extension ClusterAPI {
         for reference in request.draft.absent {
             if let object = try await config(reference) { stored.append(object) }
         }
-        return try request.files.parse(cluster: stored).objects
+        return try request.files.parse(cluster: stored).checkedForApply().objects
     }
 
     /// Fetches a ConfigMap or Secret; nil if the cluster has none of this name. A Secret's values stay encrypted.
