@@ -170,12 +170,13 @@ extension PodSpec {
     /// if the new value is not text.
     func updated(from object: ConfigObject) -> PodSpec {
         guard configReferences.contains(object.reference) else { return self }
+        let variables: [String: EnvironmentVariable.Source] = object.variables
         func update(_ container: inout ContainerSpec) {
             for i in container.environment.indices {
                 guard case .key(let key, object.reference, _) = container.environment[i].value,
-                    let value = object.data[key].flatMap(SealedSecret.variable)
+                    let value = variables[key]
                 else { continue }
-                container.environment[i].value = .key(key, object.reference, value: value)
+                container.environment[i].value = value
             }
         }
         var pod = self

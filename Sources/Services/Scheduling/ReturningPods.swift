@@ -2,6 +2,7 @@
 // therefore returns with the specification that it had, and not with the template that does not work. Only its Secrets
 // are the current ones, because an old value may have been revoked.
 import Model
+import Wire
 
 extension SchedulingMachine {
     /// Whether the pod returns as it is, if it is lost now.
@@ -32,7 +33,8 @@ extension SchedulingMachine {
             guard let template = workload(of: lost)?.definition.template else { continue }
             let secrets: [ConfigObject] = lost.spec.configReferences.filter { $0.kind == .secret }.compactMap(config)
             let spec: PodSpec = secrets.reduce(lost.spec) { $0.updated(from: $1) }
-            let isAllowed: Bool = deletedSecret(in: spec, besides: template) == nil
+            let isAllowed: Bool =
+                spec.contentBytes <= PodLimits.specBytes && deletedSecret(in: spec, besides: template) == nil
             if let present = pod(named: lost.name) {
                 guard present.isUnbound, present.spec != spec || !isAllowed else { continue }
                 _ = delete([lost.name])

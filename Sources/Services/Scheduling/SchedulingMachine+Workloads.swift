@@ -299,7 +299,7 @@ extension WorkloadDefinition {
         }
         var pod = template
         pod.name = "\(id.name)-\(SchedulingLimits.replicas)"
-        if pod.encoded.count > PodLimits.specBytes {
+        if pod.contentBytes > PodLimits.specBytes || pod.encoded.count > PodLimits.specBytes {
             return "a pod of \(id.owner.text) has more than \(PodLimits.specBytes) bytes"
         }
         return SchedulingMachine.violation(pod)

@@ -67,7 +67,9 @@ extension SchedulingMachine {
     /// Returns to an earlier template, with the present values. Returns a refusal, or nil.
     func rollBack(_ record: inout WorkloadRecord, to earlier: PodSpec) -> SchedulingResult? {
         let template = refreshed(earlier)
-        if let value = deletedSecret(in: template, besides: record.definition.template) {
+        if template.contentBytes <= PodLimits.specBytes,
+            let value = deletedSecret(in: template, besides: record.definition.template)
+        {
             return .refused(
                 .conflict,
                 "that revision of \(record.id.owner.text) needs the key \(value.key) of \(value.object), which was deleted",

@@ -62,18 +62,23 @@ struct VariableSources {
         let values = Dictionary(present.map { ($0.name, $0.value) }, uniquingKeysWith: { $1 })
         let names = Set(declared.map(\.name))
         var imported: [String: EnvironmentVariable.Source] = [:]
-        for (reference, prefix) in imports {
+        let offered: [String: EnvironmentVariable.Source] = changed.variables
+        var restorable: [ConfigReference: [String: EnvironmentVariable.Source]] = [:]
+        func restored(_ key: String, of reference: ConfigReference) -> EnvironmentVariable.Source? {
+            if restorable[reference] == nil { restorable[reference] = stored(reference)?.variables }
+            return restorable[reference]?[key]
+        }
+        // Prefixes multiply the keys. A container with far too many variables is refused whatever else it imports.
+        for (reference, prefix) in imports where imported.count <= 4 * PodLimits.environment {
             guard reference != changed.reference else {
-                for key in changed.data.keys {
-                    imported[prefix + key] = changed.variable(key) ?? imported[prefix + key]
-                }
+                for (key, value) in offered { imported[prefix + key] = value }
                 continue
             }
             for case (let name, .key(let key, let object, _)) in values where name.hasPrefix(prefix) {
                 if object == reference, name == prefix + key {
                     imported[name] = values[name]
                 } else if object == changed.reference,
-                    let value = stored(reference)?.variable(String(name.dropFirst(prefix.count)))
+                    let value = restored(String(name.dropFirst(prefix.count)), of: reference)
                 {
                     imported[name] = value
                 }
@@ -83,7 +88,7 @@ struct VariableSources {
             EnvironmentVariable(name: $0.key, value: $0.value)
         }
         for (name, object, key) in declared {
-            guard let value = object == changed.reference ? changed.variable(key) : values[name] else { continue }
+            guard let value = object == changed.reference ? offered[key] : values[name] else { continue }
             result.append(EnvironmentVariable(name: name, value: value))
         }
         // Keep the variables that Coterie itself added when it turned a pattern, such as a WorkQueue, into a pod
@@ -94,8 +99,10 @@ struct VariableSources {
 }
 
 extension ConfigObject {
-    /// The value of a key as a variable. Nil if the key is missing or its value is not text.
-    func variable(_ key: String) -> EnvironmentVariable.Source? {
-        data[key].flatMap(SealedSecret.variable).map { .key(key, reference, value: $0) }
+    /// The values that are text, as variables by their keys. All variables that use one of them share its memory.
+    var variables: [String: EnvironmentVariable.Source] {
+        data.reduce(into: [:]) { all, entry in
+            all[entry.key] = SealedSecret.variable(entry.value).map { .key(entry.key, reference, value: $0) }
+        }
     }
 }
