@@ -20,8 +20,14 @@ package struct MemoryWatch {
 
     package init() {}
 
+    /// False without a memory controller.
+    package static var isCounting: Bool { events >= 0 }
+
+    /// The processes that the kernel has killed since the watch was made, whoever they belonged to.
+    package var killCount: Int { MemoryWatch.kills() - before }
+
     /// Whether a process was killed since the watch was made.
-    package var hasKilled: Bool { MemoryWatch.kills() > before || shortage != nil }
+    package var hasKilled: Bool { killCount > 0 || shortage != nil }
 
     /// Why the node has killed this process's commands since the watch was made.
     package var shortage: MemoryShortage? { MemoryShortage(after: noticesBefore) }

@@ -98,6 +98,47 @@ package struct ProcessTree {
         allProcesses().reduce(into: [:]) { $0[$1.parent, default: []].append($1.id) }
     }
 
+    /// A process and its descendants. This is cheap enough to be repeated, but misses orphans and the ends of large trees.
+    package static func family(of id: Int32) -> [Int32] {
+        let (processLimit, threadLimit): (Int, Int) = (256, 16)
+        var (found, next): ([Int32], Int) = ([id], 0)
+        while next < min(found.count, processLimit) {
+            let tasks: String = "/proc/\(found[next])/task"
+            for thread in listDirectory(Array(tasks.utf8CString), limit: threadLimit) ?? [] {
+                found += readPrefix(ofFile: "\(tasks)/\(thread.name)/children", limit: 4_096).split(separator: 32)
+                    .compactMap { Int32(String(decoding: $0, as: UTF8.self)) }
+            }
+            next += 1
+        }
+        return Array(found.prefix(processLimit))
+    }
+
+    /// The first word of a field of `/proc/ID/status`, such as `VmRSS`; nil if the field or the process is gone.
+    package static func status(_ field: String, of id: Int32) -> String? {
+        let key: String = "\n\(field):"
+        let text: [UInt8] = readPrefix(ofFile: "/proc/\(id)/status", limit: 16 << 10) + [0]
+        return text.withUnsafeBytes { bytes -> String? in
+            guard let start = bytes.bindMemory(to: CChar.self).baseAddress, let found = strstr(start, key) else {
+                return nil
+            }
+            let rest: ArraySlice<UInt8> = text[(UnsafePointer(found) - start + key.utf8.count)...]
+            return String(decoding: rest.drop { $0 <= 32 }.prefix { $0 > 32 }, as: UTF8.self)
+        }
+    }
+
+    /// Whether a process of the ``family(of:)`` has this process's open file open for writing.
+    package static func writes(_ descriptor: Int32, inFamilyOf id: Int32) -> Bool {
+        guard let path = file(of: getpid(), descriptor: descriptor) else { return false }
+        return family(of: id).contains { member in
+            directoryEntries("/proc/\(member)/fd").compactMap { Int32($0) }.contains { number in
+                // The mode of a descriptor's link is that with which the file was opened.
+                var link = stat()
+                return file(of: member, descriptor: number) == path && lstat("/proc/\(member)/fd/\(number)", &link) == 0
+                    && link.st_mode & S_IWUSR != 0
+            }
+        }
+    }
+
     /// When the process started, in clock ticks since the boot.
     package static func startTicks(of id: Int32) -> UInt64? { process(id)?.start }
 

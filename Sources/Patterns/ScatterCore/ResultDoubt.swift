@@ -6,11 +6,16 @@ public enum ResultDoubt: Sendable {
     case killedProcesses
     case missingProgram
     case uncheckedAnswer
+    case nearbyKill
 
     /// The line that a leaf appends to the standard error if it could not verify that an answer of a long-lived program
     /// belongs to its shard. Stored results contain this text, so it must never change.
     public static let uncheckedNotice: String =
         "the program did not wait for input after this answer, so a surplus line could not have been noticed; use --tagged"
+
+    /// The same if a process in a cgroup that the command shares with others was killed, and the command shows no sign of it.
+    public static let nearbyKillNotice: String =
+        "a process on its host was killed for lack of memory meanwhile, probably one of another command"
 
     public init?(standardError: [UInt8]) {
         let trimmed: ArraySlice<UInt8>? = standardError.lastIndex { $0 != 10 }.map { standardError[...$0] }
@@ -41,6 +46,8 @@ public enum ResultDoubt: Sendable {
             self = .uncheckedAnswer
         } else if hasMissingProgram() {
             self = .missingProgram
+        } else if ends(trimmed, with: ResultDoubt.nearbyKillNotice) {
+            self = .nearbyKill
         } else {
             return nil
         }
@@ -52,6 +59,7 @@ public enum ResultDoubt: Sendable {
         switch self {
         case .killedProcesses: "\(who): \(AttemptFacts.killedProcessesNotice)"
         case .uncheckedAnswer: "\(who): \(ResultDoubt.uncheckedNotice)"
+        case .nearbyKill: "\(who) on node \(node): \(ResultDoubt.nearbyKillNotice)"
         case .missingProgram:
             "\(who) succeeded, but its shell did not find a program on node \(node), so its result may be wrong; "
                 + "see its standard error"

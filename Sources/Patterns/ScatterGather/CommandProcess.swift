@@ -56,7 +56,7 @@ final class CommandProcess {
     private let loop: EventLoop
     private(set) var output: ResultBuffer
     private var isWidened = false
-    private let memory = MemoryWatch()
+    private let kills: KillWatch
     private let sharedMemory: SharedMemoryWatch = SharedMemoryWatch()
     private let disk: DiskWatch
     private let peak: PeakMemory
@@ -83,7 +83,7 @@ final class CommandProcess {
         (self.loop, self.scratch, began) = (loop, scratch, loop.now)
         output = ResultBuffer(directory: scratch)
         (timer, disk) = (LoopTimer(loop: loop), DiskWatch(scratch, loop: loop))
-        peak = PeakMemory(loop: loop)
+        (peak, kills) = (PeakMemory(loop: loop), KillWatch(loop: loop))
         results = variables["COTERIE_OUT"]
         self.directory = directory
         let variables: [String: String] = (shell?.prepare(variables) ?? variables)
@@ -101,6 +101,7 @@ final class CommandProcess {
             disk.start(command: child.pid) { [weak self] in self?.kill() }
             MemoryWatch.prefer(child.pid)
             peak.start(command: child.pid)
+            kills.start(command: child.pid)
         }
         child?.output?.onBytes = { [weak self] in self?.store($0) }
         child?.output?.onClose = { _ in }
@@ -156,7 +157,7 @@ final class CommandProcess {
         guard environmentVariable("COTERIE_INHERIT_ENV") != nil else { return [] }
         let own: [String] = [
             ContainerSpec.ownDirectoryVariable, ContainerSpec.plainDirectoryVariable, ContainerSpec.nicenessVariable,
-            ContainerSpec.limitsVariable,
+            ContainerSpec.limitsVariable, ContainerSpec.ownCgroupVariable,
         ]
         return ChildProcess.currentEnvironment.filter { entry in !own.contains { entry.hasPrefix($0 + "=") } }.map {
             entry in
@@ -259,10 +260,14 @@ final class CommandProcess {
         } else if killsBackground {
             notices.append(AttemptFacts.killedProcessesNotice)
         }
-        let shortage: MemoryShortage? = memory.shortage
-        if let shortage, verdict == nil {
-            verdict = AttemptOutcome(shortage)
-            notices = [shortage.advice]
+        kills.close()
+        if verdict == nil,
+            kills.hasHit(codes: [status.shellCode] + (shell?.notes?.stageCodes ?? []), standardError: standardError)
+        {
+            verdict = AttemptOutcome(kills.shortage)
+            if let shortage = kills.shortage { notices = [shortage.advice] }
+        } else if kills.takeKills() {
+            notices.append(ResultDoubt.nearbyKillNotice)
         }
         for notice in notices {
             if standardError.last ?? 10 != 10 { standardError.append(10) }
@@ -271,7 +276,6 @@ final class CommandProcess {
         child?.output?.readRemaining { store($0) }
         if leavesDaemons { child?.output?.onBytes = { _ in } } else { child?.output?.close() }
         let wasFull: Bool = disk.finish(standardError: standardError)
-        if verdict == nil, memory.hasKilled { verdict = .outOfMemory }
         if verdict == nil, let excess = disk.excess { verdict = .notStored(excess) }
         if verdict == nil, wasFull { verdict = .notStored("its disk was full") }
         if verdict == nil, let loss = JobFilesCopy.loss(after: directory) { verdict = .impossible(loss) }

@@ -4,12 +4,11 @@
 import EventLoop
 import Glibc
 import Model
+import PatternKit
 
 final class PeakMemory {
     private static let firstDelay: TimeSpan = .milliseconds(20)
     private static let longestDelay: TimeSpan = .seconds(2)
-    /// The most processes in one sample.
-    private static let processLimit: Int = 64
 
     private let timer: LoopTimer
     private var sampled: Int = 0
@@ -34,23 +33,8 @@ final class PeakMemory {
     }
 
     private func sample(_ command: Int32) {
-        var processes: [Int32] = [command]
-        for _ in 0..<PeakMemory.processLimit {
-            guard let id = processes.popLast() else { return }
-            let status: [Substring] = PeakMemory.words(of: "/proc/\(id)/status")
-            let kibibytes: Int? = status.drop { $0 != "VmHWM:" }.dropFirst().first.flatMap { Int($0) }
-            sampled = max(sampled, (kibibytes ?? 0) << 10)
-            processes += PeakMemory.words(of: "/proc/\(id)/task/\(id)/children").compactMap { Int32($0) }
+        for id in ProcessTree.family(of: command) {
+            sampled = max(sampled, (ProcessTree.status("VmHWM", of: id).flatMap { Int($0) } ?? 0) << 10)
         }
-    }
-
-    /// The words at the beginning of a file; none if its process has ended.
-    private static func words(of path: String) -> [Substring] {
-        let descriptor: Int32 = open(path, O_RDONLY | O_CLOEXEC)
-        guard descriptor >= 0 else { return [] }
-        defer { close(descriptor) }
-        var bytes: [UInt8] = Array(repeating: 0, count: 4_096)
-        let count: Int = read(descriptor, &bytes, 4_096)
-        return bytes.prefix(max(0, count)).split { $0 <= 32 }.map { String(decoding: $0, as: UTF8.self)[...] }
     }
 }

@@ -53,6 +53,7 @@ struct ShellNotes {
         return (lines.first?.split(separator: " ").compactMap { Int32($0) } ?? [], lines.last ?? "1")
     }
 
+    var stageCodes: [Int32] { lastFailure.codes }
     var hasFailedBeforeLastStage: Bool { lastFailure.codes.dropLast().contains { $0 != 0 } }
 
     /// A message that names the failed stage of a pipeline; nil unless a pipeline has failed with this exit code.

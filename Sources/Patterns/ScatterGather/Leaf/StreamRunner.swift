@@ -49,7 +49,9 @@ final class StreamRunner: ShardRunner {
     /// A moving average of the time for one shard, in nanoseconds.
     private var pace = Double(StreamRunner.horizon.nanoseconds)
     private var hasTimedOut = false
-    private var memory = MemoryWatch()
+    private var kills: KillWatch?
+    /// How many of the next answers were under way during a kill for memory that the program shows no sign of.
+    private var doubtedAnswers: Int = 0
     private var sharedMemory: SharedMemoryWatch?
     private var disk: DiskWatch?
     /// When the working directory may be searched for written files again.
@@ -113,6 +115,7 @@ final class StreamRunner: ShardRunner {
     private func endCallbacks() {
         (onEnd, onGiveUp, suspects) = (nil, nil, FIFO())
         timer.close()
+        kills?.close()
         held.close()
     }
 
@@ -120,7 +123,7 @@ final class StreamRunner: ShardRunner {
         let shell = Shell(of: spec, notesIn: workspace.notes)
         let variables: [String: String] = shell.prepare(
             spec.withholding(spec.environment.merging(options.variables) { $1 }))
-        memory = MemoryWatch()
+        kills = KillWatch(loop: loop)
         sharedMemory = SharedMemoryWatch()
         disk = DiskWatch(options.scratch, loop: loop)
         let process = try StreamProcess(
@@ -132,14 +135,24 @@ final class StreamRunner: ShardRunner {
             sizeLimit: StreamRunner.requestLimit)
         MemoryWatch.prefer(process.processID)
         disk?.start(command: process.processID) { [weak process] in process?.kill() }
-        // After an out-of-memory kill of one of the command's processes, any further answer may be truncated, so stop
-        // the command.
-        process.onOutput = { [weak self] in if self?.memory.hasKilled == true { self?.process?.kill() } }
+        kills?.start(command: process.processID)
+        process.onOutput = { [weak self] in self?.checkKills() }
         process.onAnswer = { [weak self] _, bytes in self?.answered(bytes) }
         process.onStandardError = { [weak self] bytes in bytes.withUnsafeBytes { self?.standardError.append($0) } }
         process.onStall = { [weak self] in self?.giveUp($0) }
         process.onExit = { [weak self] in self?.exited($0) }
         return process
+    }
+
+    /// After an out-of-memory kill of one of the command's processes, any further answer may be truncated, so this stops
+    /// the command.
+    private func checkKills() {
+        guard let kills else { return }
+        if kills.hasHit(codes: [], standardError: standardError.bytes) {
+            process?.kill()
+        } else if kills.takeKills() {
+            doubtedAnswers = sent.count
+        }
     }
 
     private func giveUp(_ error: CoterieError) {
@@ -183,6 +196,11 @@ final class StreamRunner: ShardRunner {
         if took >= .seconds(1) {
             result.timing = AttemptTiming(startedAt: AttemptTiming.wallClock - Int(took.milliseconds))
         }
+        if doubtedAnswers > 0 {
+            doubtedAnswers -= 1
+            Array("\ncoterie: \(ResultDoubt.nearbyKillNotice)\n".utf8).dropFirst(standardError.bytes.isEmpty ? 1 : 0)
+                .withUnsafeBytes { standardError.append($0) }
+        }
         if sent.isEmpty { result.facts.noteDiscarded(writtenFiles()) }
         awaitAnswer()
         result.isConfirmed = !held.add(task, took: took)
@@ -203,8 +221,13 @@ final class StreamRunner: ShardRunner {
         process = nil
         window = 1
         timer.stop()
-        let ranOutOfMemory: Bool = memory.hasKilled
-        let shortage: MemoryShortage? = memory.shortage
+        kills?.close()
+        // The SIGKILL of a program that has broken the protocol is this leaf's own.
+        let ranOutOfMemory: Bool =
+            kills?.hasHit(codes: exit.fault == nil ? [exit.status.shellCode] : [], standardError: standardError.bytes)
+            ?? false
+        let shortage: MemoryShortage? = kills?.shortage
+        doubtedAnswers = 0
         disk?.finish()
         if hasTimedOut || exit.status != .exited(0) { sharedMemory?.removeLeftovers() }
         if let fault = exit.fault, !ranOutOfMemory, disk?.excess == nil { return giveUp(fault) }

@@ -1,0 +1,17 @@
+import Glibc
+import Testing
+
+@testable import PatternKit
+
+@Suite struct OpenFileTests {
+    /// This is how a leaf finds an open checkpoint on NFS, where a lease does not tell.
+    @Test func aWriterIsFoundWithoutALease() {
+        let name = "/tmp/coterie-open-\(UInt64.random(in: 0 ... .max))"
+        let writer = open(name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
+        let reader = open(name, O_RDONLY | O_CLOEXEC)
+        defer { (_, _) = (close(reader), unlink(name)) }
+        #expect(ProcessTree.writes(reader, inFamilyOf: getpid()))
+        close(writer)
+        #expect(!ProcessTree.writes(reader, inFamilyOf: getpid()))
+    }
+}
