@@ -7,6 +7,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <linux/errqueue.h>
+#include <linux/magic.h>
 #include <malloc.h>
 #include <netinet/in.h>
 #include <pthread.h>
@@ -18,6 +19,7 @@
 #include <sys/resource.h>
 #include <sys/syscall.h>
 #include <sys/uio.h>
+#include <sys/vfs.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -266,6 +268,13 @@ ssize_t coterie_write_durably(int descriptor, const void *bytes, size_t size, in
 int coterie_pipe(int *pair) { return pipe2(pair, O_CLOEXEC); }
 
 int coterie_memory_file(const char *name) { return memfd_create(name, MFD_CLOEXEC); }
+
+int coterie_is_on_file_server(int fd) {
+    struct statfs system;
+    if (fstatfs(fd, &system) != 0) return 0;
+    uint32_t kind = (uint32_t)system.f_type;
+    return kind == NFS_SUPER_MAGIC || kind == CIFS_SUPER_MAGIC || kind == SMB2_SUPER_MAGIC;
+}
 
 void coterie_name_thread(unsigned long thread, const char *name) { pthread_setname_np((pthread_t)thread, name); }
 

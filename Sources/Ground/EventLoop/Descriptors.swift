@@ -57,3 +57,6 @@ package func readChunk(_ descriptor: Int32, at offset: off_t? = nil, limit: Int)
 
 /// Opens a new file that exists only in memory, and that /proc shows as `/memfd:NAME (deleted)`. Returns -1 on failure.
 package func openMemoryFile(named name: String) -> Int32 { coterie_memory_file(name) }
+
+/// Whether the open file is on NFS or SMB.
+package func isOnFileServer(_ descriptor: Int32) -> Bool { coterie_is_on_file_server(descriptor) != 0 }

@@ -2,6 +2,7 @@
 // it is missed. An incomplete line stays in the buffer until the rest has come. A periodic scan of the directory, which
 // the caller makes, finds the file again after log rotation. Positions are saved as checkpoints, so that reading can
 // continue after a restart.
+import EventLoop
 import Glibc
 import Model
 import Wire
@@ -202,7 +203,10 @@ package func isOpenForWriting(_ descriptor: Int32) -> Bool? {
     // A writer that opens the file during the lease triggers a signal. Use SIGURG, which is ignored, because the
     // default signal would end this process.
     guard fcntl(descriptor, setSignal, SIGURG) == 0 else { return nil }
-    guard fcntl(descriptor, setLease, F_RDLCK) == 0 else { return errno == EAGAIN ? true : nil }
+    // NFSv4 and SMB give the same error for any file that the server has not delegated to this host.
+    guard fcntl(descriptor, setLease, F_RDLCK) == 0 else {
+        return errno == EAGAIN && !isOnFileServer(descriptor) ? true : nil
+    }
     _ = fcntl(descriptor, setLease, F_UNLCK)
     return false
 }

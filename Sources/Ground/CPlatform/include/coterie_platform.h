@@ -72,6 +72,9 @@ int coterie_socket_pair(int *_Nonnull pair);
 /// Opens a new file that exists only in memory, with close-on-exec. Returns -1 on failure.
 int coterie_memory_file(const char *_Nonnull name);
 
+/// Returns 1 if the file is on NFS or SMB, otherwise 0.
+int coterie_is_on_file_server(int fd);
+
 /// Sets the name of a thread in the system's tools, at most 15 bytes.
 void coterie_name_thread(unsigned long thread, const char *_Nonnull name);
 
