@@ -10,6 +10,8 @@ from cases import SHORT_DEADLINE, SMALL_MEMORY
 
 #: What the manual allows in an ambiguous case. A success always needs the reference's outcome.
 REFUSAL, REFUSAL_OR_SUCCESS, WARNING, SUCCESS = "a refusal", "a refusal or a success", "a success with a warning", "a success"
+#: The generated leaves never save, and a fault or a busy machine can make an attempt slow enough to be told so.
+NO_CHECKPOINT = re.compile("(has not made|without ever making) its checkpoint progress")
 
 
 @dataclass
@@ -178,6 +180,7 @@ def refusal_verdict(reference, actual, ambiguous, is_unordered):
 
 def verdict(reference, actual, ambiguous, is_unordered=False):
     """What is wrong with the outcome, or None."""
+    actual = replace(actual, messages=[message for message in actual.messages if not NO_CHECKPOINT.search(message)])
     if not ambiguous:
         return ordinary_verdict(reference, actual, is_unordered)
     if actual.state != "succeeded":

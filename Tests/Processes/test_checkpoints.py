@@ -98,6 +98,18 @@ def scatter(client, leaf, *flags, file="state"):
     return client.attempt("scatter", "--index=1", f"--checkpoint={file}", "--leaf", leaf, *flags)
 
 
+def test_the_option_leaves_a_commands_buffers_alone(new_cluster):
+    """Unbuffered Python drops the rest of a write that a signal interrupts."""
+    program = """import signal
+signal.signal(signal.SIGALRM, lambda *_: None)
+signal.setitimer(signal.ITIMER_REAL, 0.01, 0.01)
+print("line\\n" * 1_000_000, end="")"""
+    leaf = """python3 -c "$PROGRAM" | (sleep 0.5; wc -l); env | cut -d= -f1 | sort"""
+    with new_cluster(1) as cluster:
+        without = cluster.client().run("scatter", "--index=1", f"--env=PROGRAM={program}", "--leaf", leaf)
+        assert without.startswith("1000000\n") and scatter(cluster.client(), leaf, f"--env=PROGRAM={program}").stdout == without
+
+
 def test_only_a_renamed_version_is_restored(new_cluster):
     with new_cluster(1) as cluster:
         client = cluster.client()
@@ -105,6 +117,9 @@ def test_only_a_renamed_version_is_restored(new_cluster):
         for first, restored, warning in [
             (SAVE, "saved", None),
             (f"{SAVE}; echo half >state.tmp", "saved", None),
+            (f"{SAVE}; touch state", "saved", None),
+            (f"{SAVE}; sleep 0.5; touch state; chmod 600 state; sleep 0.5; touch -d 2020-01-01 state", "saved", None),
+            (f"{SAVE}; ln state other; sleep 0.5; echo more >>other", "none", "writes state in place"),
             ("echo half >state; echo more >>state", "none", "writes state in place"),
             (f"{SAVE}; echo more >>state", "none", "writes state in place"),
             (f"ln -s {client.directory}/secret link; mv link state", "none", "a link"),
@@ -127,6 +142,72 @@ def test_each_shard_begins_with_the_shipped_file(new_cluster):
             assert output == "start 0 0\nstart 1 1\nstart 2 2\n"
 
 
+def test_a_leaf_without_inotify_finds_the_versions_too(new_cluster):
+    """The setup leaves a daemon that holds all inotify instances of the pod's user."""
+    hoard = """import ctypes, os, resource, signal
+resource.setrlimit(resource.RLIMIT_NOFILE, [resource.getrlimit(resource.RLIMIT_NOFILE)[1]] * 2)
+while ctypes.CDLL(None).inotify_init() >= 0: pass
+os.close(os.open("/dev/null", os.O_RDONLY))
+if os.fork() == 0: os.setsid(); signal.pause()"""
+    with new_cluster(1) as cluster:
+        for first, restored, warning in [
+            (f"echo old >new; mv new state; sleep 0.2; {SAVE}; {SAVE}", "saved", None),
+            (f"{SAVE}; sleep 0.5; touch state", "saved", None),
+            (f"{SAVE}; sleep 0.5; echo more >>state", "none", "writes state in place"),
+            ("exec >state; sleep 0.5; echo half", "none", "writes state in place"),
+        ]:
+            leaf = f"if {FIRST}; then {first}; exit 1; fi; cat state 2>/dev/null || echo none"
+            done = scatter(cluster.client(), leaf, f"--env=HOARD={hoard}", "--setup", 'python3 -c "$HOARD" >/dev/null 2>&1')
+            assert (done.returncode, done.stdout) == (0, restored + "\n"), done.stderr
+            assert done.stderr.count(warning or "warning") == bool(warning), done.stderr
+
+
+def test_a_shards_input_is_never_replaced_by_the_setups_file(new_cluster):
+    with new_cluster(1) as cluster:
+        client = cluster.client()
+        for name, make in [("some", "[ $n = 0 ] || "), ("all", "")]:
+            client.run("scatter", "--detach", f"--name={name}", "--grid=n=0..2", "--leaf", make + "echo warm$n >$COTERIE_OUT/model")
+            words = ("scatter", f"--each={name}", "--parallel=1", "--checkpoint=model")
+            done = client.attempt(*words, "--setup=echo cold >model", "--leaf=echo $n $(cat model)")
+            assert done.stdout == ("0 cold\n" if make else "") and "would replace another model" in done.stderr, done.stderr
+        # An input may be the state from which its own shard starts.
+        leaf = f'echo "$(cat model) more" >new; mv new model; ! {FIRST} && cat model'
+        assert client.run(*words, "--leaf", leaf) == "warm0 more more\nwarm1 more more\nwarm2 more more\n"
+
+
+def test_an_empty_folder_is_no_output(new_cluster):
+    with new_cluster(1) as cluster:
+        leaf = f"mkdir -p $COTERIE_OUT/plots/all; if {FIRST}; then EARLY; {SAVE}; exit 1; fi; cat state 2>/dev/null || echo none"
+        done = scatter(cluster.client(), leaf.replace("EARLY", "true"), "--strict")
+        assert done.stdout == "saved\n" and "warning" not in done.stderr, done.stderr
+        done = scatter(cluster.client(), leaf.replace("EARLY", "echo 1 >$COTERIE_OUT/plots/all/loss"), "--strict")
+        assert done.stdout == "none\n" and "wrote to $COTERIE_OUT/plots/all/loss" in done.stderr, done.stderr
+        assert done.stderr.count("cannot continue") == 1
+
+
+def test_a_slow_attempt_that_ends_without_the_file_is_told_so_at_once(new_cluster):
+    with new_cluster(1) as cluster:
+        client = cluster.client()
+        leaf = f"{SAVE}; if {FIRST}; then sleep 3.5; exit 1; fi; sleep 600"
+        scatter(client, leaf, "--detach", "--name=j", file="stat")
+        with client.running("waits", "gather", "wait", "j"), client.running("attached", "gather", "attach", "j"):
+            for name in ("waits", "attached"):
+                log = client.directory / f"{name}.log"
+                until(f"{name} warns", lambda log=log: "without ever making its checkpoint stat:" in log.read_text())
+        assert scatter(client, "sleep 3.5").stderr == ""
+
+
+@pytest.mark.long
+def test_a_running_attempt_is_told_until_it_makes_the_file(new_cluster):
+    with plain(new_cluster) as cluster:
+        client = cluster.client()
+        scatter(client, f"until [ -e {client.directory}/go ]; do sleep 0.1; done; {SAVE}; sleep 600", "--detach", "--name=j")
+        (warning,) = until("the job warns", lambda: client.json("gather", "show", "j").get("checkpointWarnings"))
+        assert warning.startswith("shard 0 has not made its checkpoint state yet")
+        (client.directory / "go").touch()
+        until("the warning is gone", lambda: not client.json("gather", "show", "j").get("checkpointWarnings"))
+
+
 def test_what_cannot_work_is_refused(new_cluster):
     with plain(new_cluster) as cluster:
         for flags, file in [(["--hedge=auto"], "s"), (["--here"], "s"), (["--stream-leaf"], "s"), ([], "../s"), ([], "/tmp/s"), ([], ".")]:
@@ -137,7 +218,7 @@ def test_what_cannot_work_is_refused(new_cluster):
 def test_a_shortened_result_carries_its_warning_along(new_cluster):
     with new_cluster(1) as cluster:
         client = cluster.client()
-        for number, early in enumerate(["echo early", "python3 -c 'import os; print(1); os._exit(0)'", "touch $COTERIE_OUT/early"]):
+        for number, early in enumerate(["echo early", "python3 -c 'import os; print(1, flush=True); os._exit(0)'", "touch $COTERIE_OUT/early"]):
             leaf = f"if {FIRST}; then {early}; {SAVE}; exit 1; fi; echo late"
             for name in (f"first{number}", f"cached{number}"):
                 done = scatter(client, leaf, "--cache", f"--name={name}")

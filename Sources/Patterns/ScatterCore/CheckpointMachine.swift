@@ -35,6 +35,8 @@ public struct CheckpointMachine: Sendable {
     private static let pauses: (first: Int, longest: Int, unanswered: Int) = (3, 30, 5)
     /// The pause between two uploads is this part of the attempt's age, so a short shard risks little of its work.
     private static let agePart: Int = 10
+    /// How long an attempt may run without making the file, before it is told so. Its name may be mistyped.
+    private static let patience: TimeSpan = .seconds(60)
 
     private let pace: TimeSpan
     private var stage: Stage = .opening
@@ -47,6 +49,10 @@ public struct CheckpointMachine: Sendable {
     private var reportAt: MonotonicTime = .zero
     private var warnings: [String] = []
     private var hasNewFile: Bool = false
+    /// Whether the shard has ever made the file, even in a way that does not count.
+    private var hasSeenFile: Bool = false
+    /// Whether ``CheckpointReport/problem`` says that it has not.
+    private var reportsAbsence: Bool = false
     private var owesReport: Bool = false
     private var mayHaveStored: Bool = false
     private var isOutdated: Bool = false
@@ -95,7 +101,7 @@ public struct CheckpointMachine: Sendable {
         isShortened = isRestored && stored?.followsOutput == true
         report.followsOutput = isShortened
         if !report.problem.isEmpty { (report.problem, owesReport) = ("", true) }
-        beganAt = now
+        (beganAt, hasSeenFile) = (now, stored != nil)
         uploadAt = now + pace * CheckpointMachine.pauses.first
     }
 
@@ -109,7 +115,40 @@ public struct CheckpointMachine: Sendable {
     }
 
     /// A new version is in place.
-    public mutating func renamed() { hasNewFile = true }
+    public mutating func renamed() {
+        hasNewFile = true
+        sawFile()
+    }
+
+    /// The command has put something at the file's place.
+    public mutating func sawFile() {
+        hasSeenFile = true
+        withdrawAbsence()
+    }
+
+    /// Reports a problem while a slow attempt has not made the file. Call this regularly.
+    public mutating func noteAbsence(of path: String, now: MonotonicTime) {
+        guard !hasSeenFile, !reportsAbsence, !hasEnded, now - beganAt >= CheckpointMachine.patience else { return }
+        report.problem =
+            "has not made its checkpoint \(path) yet, and would start over: \(CheckpointMachine.absenceAdvice)"
+        (reportsAbsence, owesReport) = (true, true)
+    }
+
+    /// The lasting warning for a slow attempt that has ended without ever making the file. One that has succeeded has lost
+    /// nothing, so it must have been slower.
+    public func warningOfAbsence(of path: String, hasResult: Bool, now: MonotonicTime) -> String? {
+        guard !hasSeenFile, now - beganAt >= (hasResult ? CheckpointMachine.patience : SlowAttempt.threshold) else {
+            return nil
+        }
+        return "has ended an attempt without ever making its checkpoint \(path): \(CheckpointMachine.absenceAdvice)"
+    }
+
+    private static let absenceAdvice: String = "check that the program saves under that name, in its working directory"
+
+    private mutating func withdrawAbsence() {
+        guard reportsAbsence else { return }
+        (report.problem, reportsAbsence, owesReport) = ("", false, true)
+    }
 
     /// The command has written output or returned files. A buffer may have delayed them, so they count also against a
     /// version that is stored already.
@@ -131,6 +170,7 @@ public struct CheckpointMachine: Sendable {
     /// The command has ended without a result, or with one, which makes its checkpoint useless.
     public mutating func ended(hasResult: Bool) {
         (hasEnded, isHurried) = (true, true)
+        withdrawAbsence()
         guard hasResult else { return }
         // A step under way is left behind. Only a warning is still worth a report.
         (hasNewFile, owesReport, isLastUpload) = (false, !warnings.isEmpty, true)

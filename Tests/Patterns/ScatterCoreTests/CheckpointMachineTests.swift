@@ -54,6 +54,28 @@ extension CheckpointMachine {
         #expect(commit?.file != nil && commit?.problem == "")
     }
 
+    @Test func aMissingFileIsAProblemFromTheFirstMinuteUntilItIsMade() {
+        var machine = running()
+        func problems(at seconds: Int) -> [Bool] {
+            machine.noteAbsence(of: "state", now: .zero + .seconds(1) * seconds)
+            return machine.run(at: seconds).map { $0.problem.hasPrefix("has not made its checkpoint state") }
+        }
+        #expect([59, 60, 61].map(problems) == [[], [true], []])
+        machine.sawFile()
+        #expect([62, 600].map(problems) == [[false], []])
+    }
+
+    @Test func onlyASlowAttemptOfAShardThatNeverMadeTheFileIsWarned() {
+        func warns(_ machine: CheckpointMachine, _ seconds: Int, hasResult: Bool) -> Bool {
+            machine.warningOfAbsence(of: "state", hasResult: hasResult, now: .zero + .seconds(1) * seconds) != nil
+        }
+        #expect([2, 3].map { warns(running(), $0, hasResult: false) } == [false, true])
+        #expect([59, 60].map { warns(running(), $0, hasResult: true) } == [false, true])
+        var continued = CheckpointMachine(shard: 0, run: 0, attempt: AttemptID(2), pod: "leaf")
+        continued.began(from: StoredCheckpoint(), now: .zero)
+        #expect(!warns(continued, 600, hasResult: false))
+    }
+
     @Test func lateOutputCountsAgainstTheStoredVersion() {
         var machine = running()
         machine.renamed()

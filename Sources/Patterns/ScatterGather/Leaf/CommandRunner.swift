@@ -73,6 +73,10 @@ final class CommandRunner: ShardRunner {
         }
         loop.spawn { [self] in
             do throws(CoterieError) {
+                // The input must meet the setup's file, so that a clash of the two is refused as without a checkpoint.
+                if let place = checkpoints?.place {
+                    try await loop.blocking { Result { () throws(CoterieError) in try place.restoreInitial() } }.get()
+                }
                 try await bundle?.unpack(input, on: loop)
                 guard try await keeper?.fetch() ?? true, onEnd != nil, !task.isDropped else {
                     return finish(task, ShardTask.Result(.cancelled))
@@ -174,14 +178,13 @@ final class CommandRunner: ShardRunner {
             input = .descriptor(try task.input.descriptor())
         }
         if let keeper {
-            words = UnbufferedOutput.prefix(given: CommandProcess.inherited.merging(variables) { $1 }) + words
-            variables.merge(UnbufferedOutput.variables.filter { CommandProcess.inherited[$0.key] == nil }) { own, _ in
-                own
-            }
             keeper.onOutdated = { [weak self] in
                 if task === self?.current { self?.process?.stop(as: .cancelled, wait: .zero) }
             }
-            try keeper.begin { [weak self, workspace] in self?.process?.output.count ?? 0 > 0 || workspace.hasOutput }
+            try keeper.begin { [weak self, workspace] in
+                self?.process?.output.count ?? 0 > 0
+                    ? "standard output" : workspace.firstReturnedFile.map { "$COTERIE_OUT/\($0.text)" }
+            }
         }
         let process = try CommandProcess(
             loop: loop, words, of: shell, in: workspace.directory, variables: variables, input: input,

@@ -198,6 +198,19 @@ final class Workspace: @unchecked Sendable {
 
     var hasOutput: Bool { !RawPath(output).entries().isEmpty }
 
+    /// Anything in ``output`` that is no folder, relative to it.
+    var firstReturnedFile: RawPath? {
+        var folders: [RawPath] = [RawPath()]
+        while let folder = folders.popLast() {
+            for name in (RawPath(output) / folder).entries() {
+                guard let stamp = FileStamp(RawPath(output) / folder / name) else { continue }
+                guard stamp.isDirectory else { return folder / name }
+                folders.append(folder / name)
+            }
+        }
+        return nil
+    }
+
     /// Restores the known state. Returns the files that the shard has written outside of ``output``.
     func tidy() throws(CoterieError) -> [RawPath] {
         var discarded: [RawPath] = []

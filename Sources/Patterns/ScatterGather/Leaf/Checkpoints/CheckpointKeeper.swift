@@ -49,7 +49,10 @@ final class CheckpointKeeper {
     private let timer: LoopTimer
     private var machine: CheckpointMachine
     private var watch: CheckpointWatch?
-    private var hasOutput: () -> Bool = { false }
+    private var findOutput: () -> String? = { nil }
+    /// The first output that was found, as a text for people.
+    private var output: String?
+    private var nextOutputSearch: ContinuousClock.Instant = .now
     private var stored: (version: StoredCheckpoint, isFetched: Bool)?
     private var newest: CheckpointFile?
     private var isClosed: Bool = false
@@ -71,8 +74,7 @@ final class CheckpointKeeper {
     /// Makes this attempt the one that may store, and fetches the stored version. Waits for as long as that takes.
     /// Returns false if the attempt is no longer wanted.
     func fetch() async throws(CoterieError) -> Bool {
-        try await loop.blocking { [place = leaf.place] in Result { () throws(CoterieError) in try place.prepare() } }
-            .get()
+        try leaf.place.makeFolders()
         var waitsUntil: MonotonicTime?
         while isWanted {
             do throws(CoterieError) {
@@ -112,7 +114,7 @@ final class CheckpointKeeper {
         stored = try await leaf.handle.checkpoint(of: shard).shards.first?.stored.map { ($0, false) }
         guard let version = stored?.version else { return true }
         guard !(version.followsOutput && leaf.handle.job.spec.strict) else {
-            warn(CheckpointKeeper.strictWarning)
+            warnOfOutput()
             return true
         }
         let file: Int32 = try leaf.place.createPartial(permissions: version.permissions)
@@ -144,18 +146,23 @@ final class CheckpointKeeper {
     }
 
     /// Puts the fetched version into place, and watches for new ones. Call this just before the command starts.
-    /// - Parameter hasOutput: whether the command has written output or returned files.
-    func begin(hasOutput: @escaping () -> Bool) throws(CoterieError) {
+    /// - Parameter findOutput: names the output or a returned file, if the command has written any.
+    func begin(findOutput: @escaping () -> String?) throws(CoterieError) {
         if stored?.isFetched == true { try leaf.place.installPartial() }
-        self.hasOutput = hasOutput
+        self.findOutput = findOutput
         machine.began(from: stored?.version, isRestored: stored?.isFetched == true, now: loop.now)
         let watch = CheckpointWatch(leaf.place)
-        watch.onWarning = { [unowned self] in warn($0) }
+        watch.onWarning = { [unowned self] text in
+            machine.sawFile()
+            warn(text)
+        }
         watch.start(now: loop.now)
         self.watch = watch
         timer.start(every: CheckpointKeeper.lookInterval) { [weak self] in
-            self?.look()
-            self?.advance()
+            guard let self else { return }
+            look()
+            machine.noteAbsence(of: leaf.place.path, now: loop.now)
+            advance()
         }
     }
 
@@ -165,18 +172,26 @@ final class CheckpointKeeper {
 
     private func warn(_ text: String) { if leaf.warnings.insert(text).inserted { machine.warn(text) } }
 
+    private func warnOfOutput() {
+        guard leaf.handle.job.spec.strict, leaf.warnings.insert(CheckpointKeeper.strictWarning).inserted else { return }
+        machine.warn((output.map { "wrote to \($0.clipped(200)), and " } ?? "") + CheckpointKeeper.strictWarning)
+    }
+
     private func look(isLast: Bool = false) {
         guard !hasEnded, let watch else { return }
-        if let file = watch.look(isLast: isLast, now: loop.now) {
+        let file: CheckpointFile? = watch.look(isLast: isLast, now: loop.now)
+        if let file {
             newest = file
             machine.renamed()
             // Output after the last version is the result, which a sound program writes too.
-            if machine.followsOutput, leaf.handle.job.spec.strict { warn(CheckpointKeeper.strictWarning) }
+            if machine.followsOutput { warnOfOutput() }
         }
-        if newest != nil, hasOutput() {
-            machine.wroteOutput()
-            hasOutput = { false }
-        }
+        let began: ContinuousClock.Instant = .now
+        guard newest != nil, output == nil, file != nil || isLast || began >= nextOutputSearch else { return }
+        output = findOutput()
+        // There may be thousands of empty folders to search, which may take 2% of the time.
+        nextOutputSearch = began + (.now - began) * 50
+        if output != nil { machine.wroteOutput() }
     }
 
     private func advance() {
@@ -205,7 +220,7 @@ final class CheckpointKeeper {
             guard let file = newest else { return machine.uploaded(.abandoned, now: loop.now) }
             let upload = CheckpointUpload(file: file, mark: mark, handle: leaf.handle) { [self] in
                 look()
-                return machine.wantsUpload && file.isIntact
+                return machine.wantsUpload && file.isIntact()
             }
             let outcome: CheckpointMachine.Upload = await upload.run()
             machine.uploaded(outcome, now: loop.now)
@@ -222,6 +237,8 @@ final class CheckpointKeeper {
         guard !hasEnded else { return }
         look(isLast: true)
         hasEnded = true
+        if let text = machine.warningOfAbsence(of: leaf.place.path, hasResult: hasResult, now: loop.now) { warn(text) }
+        if !hasResult, newest != nil, machine.followsOutput { warnOfOutput() }
         machine.ended(hasResult: hasResult)
         advance()
     }
@@ -231,7 +248,7 @@ final class CheckpointKeeper {
         isClosed = true
         machine.abandon()
         timer.close()
-        (watch, newest, hasOutput) = (nil, nil, { false })
+        (watch, newest, findOutput) = (nil, nil, { nil })
         for then in exchange(&afterEnd, with: []) { then() }
     }
 }

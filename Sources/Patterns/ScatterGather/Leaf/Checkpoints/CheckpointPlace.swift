@@ -5,7 +5,7 @@ import Glibc
 import JobFiles
 import Model
 
-/// The place is Sendable without a lock, because a leaf runs one attempt at a time, and awaits ``prepare()``, the only call
+/// The place is Sendable without a lock, because a leaf runs one attempt at a time, and awaits ``restoreInitial()``, the only call
 /// that it makes on another thread.
 final class CheckpointPlace: @unchecked Sendable {
     /// Relative to the working directory.
@@ -14,8 +14,8 @@ final class CheckpointPlace: @unchecked Sendable {
     private let folders: [String]
     private let top: String
     private let mounts: MountWatch = MountWatch()
-    /// Where a version is written before it is renamed into place.
-    private let partialName: String = ".coterie-checkpoint"
+    /// Where a version is written before it is renamed into place. No input has such a name.
+    private let partialName: String = ".coterie-checkpoint-\(hexadecimal(.random(in: 0 ... .max)))"
     /// A copy of the file that the setup has made, which nothing else restores between shards; nil if it has made none.
     private let initial: RawPath?
     private var hasCopiedInitial: Bool = false
@@ -66,15 +66,18 @@ final class CheckpointPlace: @unchecked Sendable {
         return try body(directory)
     }
 
-    /// Gives a shard the file as the setup has left it. The directories above it always exist, as they do after a restore.
-    func prepare() throws(CoterieError) {
+    /// Gives a shard the file as the setup has left it. Call this before the shard's input is unpacked.
+    func restoreInitial() throws(CoterieError) {
+        guard let initial else { return }
         try inParent { directory throws(CoterieError) in
-            guard let initial else { return }
             let file = RawPath(CheckpointPlace.path(through: directory) + "/" + name)
             if hasCopiedInitial { try initial.copy(to: file) } else { try file.copy(to: initial) }
             hasCopiedInitial = true
         }
     }
+
+    /// The directories above the file always exist, as they do after a restore.
+    func makeFolders() throws(CoterieError) { try inParent { _ in } }
 
     /// Opens a new, hidden file for a stored version. The caller closes it.
     func createPartial(permissions: Int) throws(CoterieError) -> Int32 {
@@ -100,7 +103,7 @@ final class CheckpointPlace: @unchecked Sendable {
     /// Call this after each attempt, and before the working directory is restored.
     func clear() {
         removePartial()
-        remove(name)
+        if initial == nil || hasCopiedInitial { remove(name) }
     }
 
     private func remove(_ name: String) {

@@ -1,5 +1,4 @@
-// Finds the versions of a checkpoint file that count: those that were renamed into place, and not written to since. A
-// file's times cannot tell that, so this reads the events of its directory (inotify).
+// Finds the versions of a checkpoint file that count: those that were renamed into place, and not written to since.
 import EventLoop
 import Glibc
 import JobFiles
@@ -11,25 +10,37 @@ final class CheckpointFile {
     let descriptor: Int32
     let status: stat
     fileprivate var isWritten: Bool = false
+    /// Whether ``isIntact()`` has found a change that no event has explained yet.
+    fileprivate var isDoubted: Bool = false
+    private var modified: Int64
 
     fileprivate init(_ descriptor: Int32, _ status: stat) {
         self.descriptor = descriptor
         self.status = status
+        modified = status.modified
     }
 
     deinit { close(descriptor) }
 
-    /// Events show the writes under the checkpoint's name, and the status those under any other.
-    var isIntact: Bool {
+    /// Events show the writes under the checkpoint's name, and the status those under any other or through a mapping.
+    func isIntact() -> Bool {
         var now = stat()
-        return !isWritten && fstat(descriptor, &now) == 0 && now.st_size == status.st_size
-            && now.modified == status.modified
+        if fstat(descriptor, &now) != 0 || now.st_size != status.st_size || now.modified != modified {
+            isDoubted = true
+        }
+        return !isWritten && !isDoubted
+    }
+
+    /// Takes the time that `touch` has set. Returns whether that has removed a doubt.
+    fileprivate func acceptTime() -> Bool {
+        var now = stat()
+        guard fstat(descriptor, &now) == 0, now.st_size == status.st_size else { return false }
+        modified = now.modified
+        return exchange(&isDoubted, with: false)
     }
 }
 
 final class CheckpointWatch {
-    private static let mask: UInt32 = UInt32(
-        IN_CREATE | IN_MODIFY | IN_MOVED_FROM | IN_MOVED_TO | IN_DELETE | IN_ONLYDIR | IN_EXCL_UNLINK)
     /// Programs may close a file just after the rename. One that is open for longer may lack what is still in a buffer.
     private static let closingTime: TimeSpan = .seconds(2)
     private static let directoryCheck: TimeSpan = .seconds(1)
@@ -37,35 +48,36 @@ final class CheckpointWatch {
     /// Called with a text that continues "shard 7 …".
     var onWarning: (String) -> Void = { _ in }
     private let place: CheckpointPlace
-    private let name: ArraySlice<UInt8>
-    private var events: Int32 = -1
-    private var directory: (descriptor: Int32, watch: Int32)?
+    private var directory: (descriptor: Int32, events: any CheckpointEvents)?
     private var checkAt: MonotonicTime = .zero
     /// When the file now in place was renamed there, as long as it has not been taken.
     private var renamedAt: MonotonicTime?
     private weak var inPlace: CheckpointFile?
+    /// Whether a doubt about ``inPlace``, which may have ended its upload, has proved to be a `touch`.
+    private var isCleared: Bool = false
 
-    init(_ place: CheckpointPlace) {
-        self.place = place
-        name = ArraySlice(place.name.utf8)
-    }
+    init(_ place: CheckpointPlace) { self.place = place }
 
-    deinit {
-        if let directory { close(directory.descriptor) }
-        if events >= 0 { close(events) }
-    }
+    deinit { if let directory { close(directory.descriptor) } }
 
     /// Call this before the command starts.
     func start(now: MonotonicTime) { _ = watchDirectory(now: now) }
 
-    /// Returns a new version, if there is one. Call this often, because the kernel's queue is limited.
+    /// Returns a version to store, if there is a new one. Call this often, because the kernel's queue is limited.
     /// - Parameter isLast: whether the command has ended, which has closed its files.
     func look(isLast: Bool = false, now: MonotonicTime) -> CheckpointFile? {
+        // The event of a `touch` follows the new time, so only a doubt that has outlasted the events means a write.
+        if isLast { _ = inPlace?.isIntact() }
         _ = readEvents(now: now)
+        if inPlace?.isDoubted == true { take(.written, now: now) }
         if isLast || now >= checkAt, watchDirectory(now: now) { noteUnseenFile() }
+        if exchange(&isCleared, with: false), let inPlace { return inPlace }
+        _ = inPlace?.isIntact()
         while let since = renamedAt, let directory {
             let file: CheckpointFile? = openFile(in: directory.descriptor)
-            let isOpen: Bool = file.flatMap { isOpenForWriting($0.descriptor) } ?? false
+            let isOpen: Bool =
+                file.map { isOpenForWriting($0.descriptor) ?? ProcessTree.writes($0.descriptor, inFamilyOf: getpid()) }
+                ?? false
             // Without a further event, this is the file that was renamed, and every writer had closed it.
             guard !readEvents(now: now) else { continue }
             if isOpen, now - since >= CheckpointWatch.closingTime {
@@ -108,46 +120,42 @@ final class CheckpointWatch {
 
     /// Returns whether any event concerned the file.
     private func readEvents(now: MonotonicTime) -> Bool {
-        var isConcerned: Bool = false
-        readInotifyEvents(events) { event, name in
-            func has(_ bits: Int32) -> Bool { event.mask & UInt32(bits) != 0 }
-            if has(IN_IGNORED) { checkAt = .zero }
-            guard has(IN_Q_OVERFLOW) || event.wd == directory?.watch && name == self.name else { return }
-            isConcerned = true
-            if has(IN_MODIFY | IN_Q_OVERFLOW) { inPlace?.isWritten = true }
-            if has(IN_MODIFY | IN_CREATE) { warnOfWriting() }
-            if has(IN_Q_OVERFLOW) {
-                warn(
-                    "changes the directory of \(place.path) too fast to be followed",
-                    "give the file a folder of its own")
-            }
-            inPlace = nil
-            renamedAt = has(IN_MOVED_TO) ? now : nil
+        let events: [CheckpointEvent] = directory?.events.read() ?? []
+        for event in events { take(event, now: now) }
+        return !events.isEmpty
+    }
+
+    private func take(_ event: CheckpointEvent, now: MonotonicTime) {
+        switch event {
+        case .touched:
+            if inPlace?.acceptTime() == true { isCleared = true }
+            return
+        case .written:
+            inPlace?.isWritten = true
+            warnOfWriting()
+        case .overflow:
+            inPlace?.isWritten = true
+            warn("changes the directory of \(place.path) too fast to be followed", "give the file a folder of its own")
+        case .renamed, .removed: break
         }
-        return isConcerned
+        inPlace = nil
+        renamedAt = event == .renamed ? now : nil
     }
 
     /// Returns whether the watch is on another directory than before, as after the command has replaced it.
     private func watchDirectory(now: MonotonicTime) -> Bool {
-        if events < 0 { events = inotify_init1(O_NONBLOCK | O_CLOEXEC) }
         guard let opened = place.openParent() else { return false }
         checkAt = now + CheckpointWatch.directoryCheck
-        let watch: Int32 =
-            events < 0 ? -1 : inotify_add_watch(events, CheckpointPlace.path(through: opened), CheckpointWatch.mask)
-        if watch < 0 {
-            onWarning(
-                "is unprotected, because its node cannot watch a directory; "
-                    + "raise fs.inotify.max_user_instances and max_user_watches there")
-        }
-        guard watch >= 0, watch != directory?.watch else {
+        var (status, earlier): (stat, stat) = (stat(), stat())
+        fstat(opened, &status)
+        // The earlier directory is still open, so its number cannot have been reused.
+        if let directory, fstat(directory.descriptor, &earlier) == 0, FileIdentity(earlier) == FileIdentity(status) {
             close(opened)
             return false
         }
-        if let directory {
-            inotify_rm_watch(events, directory.watch)
-            close(directory.descriptor)
-        }
-        directory = (opened, watch)
+        if let replaced = directory.take() { close(replaced.descriptor) }
+        let notified: (any CheckpointEvents)? = NotifiedEvents(of: place.name, in: opened)
+        directory = (opened, notified ?? PolledEvents(of: place.name, in: opened))
         (renamedAt, inPlace) = (nil, nil)
         return true
     }
