@@ -29,11 +29,12 @@ public struct Gather: Sendable, Identifiable {
         }
     }
 
-    /// Waits for the job's end, whether it succeeds or not.
+    /// Waits for the job's end, whether it succeeds or not. Warnings about checkpoints go to standard error meanwhile.
     public func wait() async throws -> GatherStatus {
         try await withHandle { handle, _ in
-            handle.follow()
+            let warnings = JobWarnings(following: handle, onWarning: warn)
             while !handle.job.state.isTerminal { try await handle.nextChange() }
+            warnings.warnOfCheckpoints()
             return GatherStatus(handle)
         }
     }
@@ -50,7 +51,8 @@ public struct Gather: Sendable, Identifiable {
     /// Like ``output()``, but passes warnings to `onWarning`.
     public func output(onWarning: @escaping @Sendable (String) -> Void) async throws -> [UInt8] {
         try await withHandle { handle, _ in
-            handle.follow()
+            let warnings = JobWarnings(following: handle, onWarning: onWarning)
+            defer { warnings.warnOfCheckpoints() }
             let reading = ResultReading(handle)
             var bytes: [UInt8] = []
             while handle.job.spec.merge == nil, let result = try await reading.next() {
@@ -60,7 +62,7 @@ public struct Gather: Sendable, Identifiable {
             try await merged?.read(.output) { bytes += $0 }
             try reading.warnings.add(aboutHeaders: reading.results.headerWarning, of: handle.job)
             reading.warnings.add(endOf: handle.job)
-            reading.warnings.all.forEach(onWarning)
+            reading.warnings.all.forEach(warnings.warn)
             await reading.acknowledgeAll()
             return bytes
         }
@@ -72,8 +74,8 @@ public struct Gather: Sendable, Identifiable {
     /// finished shards first. It warns on standard error if shards are missing, or if the directory contains other files.
     public func saveFiles(to directory: String) async throws {
         try await withHandle { handle, _ in
-            handle.follow()
-            try await ResultReading(handle).installFiles(in: OutputFolder(path: directory), onWarning: warn)
+            let warnings = JobWarnings(following: handle, onWarning: warn)
+            try await ResultReading(handle).installFiles(in: OutputFolder(path: directory), onWarning: warnings.warn)
         }
     }
 
@@ -170,6 +172,8 @@ public struct GatherStatus: Hashable, Sendable {
     public var submittedAt: String?
     /// The warnings of the earlier stages, and those from reading their results.
     public var sourceWarnings: [String]
+    /// What keeps shards from continuing at their checkpoints, such as a file that they never make.
+    public var checkpointWarnings: [String]
 
     init(_ handle: JobHandle) {
         let progress = handle.job.progress(now: handle.logTime)
@@ -178,6 +182,7 @@ public struct GatherStatus: Hashable, Sendable {
         (failed, reused) = (progress.failed + progress.timedOut, progress.reused ?? 0)
         submittedAt = handle.job.submittedAt
         sourceWarnings = handle.job.sourceWarnings()
+        checkpointWarnings = handle.job.checkpointWarnings
         failures = progress.failures.map {
             Failure(
                 shard: $0.shard, node: $0.node, error: $0.error, standardError: $0.standardError,

@@ -61,6 +61,7 @@ private final class Iteration: @unchecked Sendable {
     private let gather: Gather
     private let scope = JobScope()
     private var reading: ResultReading?
+    private var warnings: JobWarnings?
     private var hasEnded = false
 
     init(_ gather: Gather) { self.gather = gather }
@@ -75,11 +76,11 @@ private final class Iteration: @unchecked Sendable {
             defer { if hasEnded { scope.close() } }
             let handle = try await scope.open(gather.id, api)
             if reading == nil {
-                handle.follow()
+                warnings = JobWarnings(following: handle, onWarning: gather.warn)
                 reading = ResultReading(handle)
             }
             guard let result = try await reading?.next() else {
-                for warning in handle.job.warnings { gather.warn(warning) }
+                for warning in handle.job.warnings { warnings?.warn(warning) }
                 OutputWarnings.missingShards(of: handle.job).map(gather.warn)
                 // Let the cluster remove the results, unless the job has a merge, whose output has not been read.
                 if handle.job.spec.merge == nil { await reading?.acknowledgeAll() }

@@ -155,8 +155,15 @@ package struct GatherWait: ParsableCommand {
             defer { pipeline.stop() }
             var said = JSONValue.null
             let restarts = RestartNotices(client, loop: loop) { writeError("coterie: " + $0) }
+            var checkpoints = CheckpointNotices()
+            func warnOfCheckpoints(in gather: JSONValue) {
+                checkpoints.fresh(gather.list("checkpointWarnings").compactMap(\.stringValue)).forEach(writeWarning)
+            }
             var end = try await follow(id, client, loop) { gather in
-                if !Invocation.options.json { restarts.report(gather) }
+                if !Invocation.options.json {
+                    restarts.report(gather)
+                    warnOfCheckpoints(in: gather)
+                }
                 guard let waiting = gather["waiting"], waiting != said, !Invocation.options.json else { return }
                 said = waiting
                 let blockers = [WaitReason](inGather: gather)
@@ -164,8 +171,7 @@ package struct GatherWait: ParsableCommand {
             }
             end = await ClusterAPI(client, loop).addingLabels(to: end)
             Invocation.show(end, human: GatherText.line)
-            let warnings: [JSONValue] = end.list("sourceWarnings") + end.list("checkpointWarnings")
-            if !Invocation.options.json { warnings.compactMap(\.stringValue).forEach(writeWarning) }
+            if !Invocation.options.json { end.list("sourceWarnings").compactMap(\.stringValue).forEach(writeWarning) }
             await GatherText.explain(end, ClusterAPI(client, loop))
             let shards = end["shards"] ?? .null
             switch GatherState(rawValue: end.string("state")) {

@@ -59,7 +59,7 @@ final class JobRun {
     private let printer: ResultPrinter
     private var isEnding = false
     /// The warnings about checkpoints that were shown while the job ran.
-    private var shownWarnings: Set<String> = []
+    private var checkpointNotices: CheckpointNotices = CheckpointNotices()
     private lazy var restarts: RestartNotices = RestartNotices(display.client, loop: loop) { [weak self] in
         self?.say($0)
     }
@@ -166,7 +166,7 @@ final class JobRun {
         // submission. Also leave it out for `--here` jobs, which use the host's files.
         let needsBash: Bool = job.spec.foreignConstruct(in: job.spec.leaf) != nil
         func applies(_ text: String) -> Bool { !needsBash && job.spec.here == nil || text != GatherReport.shippingHint }
-        printer.warnings(job).filter { applies($0) && !shownWarnings.contains($0) }.forEach(writeWarning)
+        printer.warnings(job).filter { applies($0) && !checkpointNotices.hasShown($0) }.forEach(writeWarning)
         let report: [String] = GatherReport.end(
             end, id: job.id, details: details, setupOutput: job.end.setupOutput, isEach: job.chain.isEach)
         (report + printer.hints(job)).filter(applies).forEach(say)
@@ -264,17 +264,6 @@ final class JobRun {
 
     // MARK: - Progress
 
-    /// A problem that lasts is shown once, although its figures change.
-    private func show(checkpointWarnings warnings: [String]) {
-        func subject(_ text: String) -> Substring { text.prefix { $0 != ":" } }
-        let known: Set<Substring> = Set(shownWarnings.map(subject))
-        for warning in warnings where !known.contains(subject(warning)) {
-            line.clear()
-            writeWarning(warning)
-        }
-        shownWarnings = Set(warnings)
-    }
-
     private func showProgress(_ handle: JobHandle, _ notices: WaitNotices) async {
         let began = loop.now
         var (rate, rates): (WorkRate, [String: WorkRate]) = (WorkRate(now: began), [:])
@@ -287,7 +276,10 @@ final class JobRun {
             let job = handle.job
             turns += 1
             await restarts.report(job.history.restarts, of: job.id)
-            show(checkpointWarnings: job.checkpoints.warnings)
+            for warning in checkpointNotices.fresh(job.checkpoints.warnings) {
+                line.clear()
+                writeWarning(warning)
+            }
             if line.isShown {
                 rate.add(done: UInt64(job.settledCount), now: loop.now)
                 for share in job.status.nodes {

@@ -33,6 +33,13 @@ extension JobBench {
         return bench
     }
 
+    @Test func aWarningThatPassesFromShardToShardIsShownOnce() {
+        var notices = CheckpointNotices()
+        #expect(notices.fresh(["shard 1 waits: 1 s", "shard 12 waits: 2 s"]) == ["shard 1 waits: 1 s"])
+        #expect(notices.fresh(["shard 3 waits: 3 s", "shard 3 writes"]) == ["shard 3 writes"])
+        #expect(notices.hasShown("shard 4 writes") && !notices.hasShown("shard 4: its result may be incomplete"))
+    }
+
     @Test func aVersionStaysUntilTheNextIsCommittedOrItsShardSucceeds() throws {
         var bench = jobWithCheckpoint()
         let first = try #require(bench.stored)

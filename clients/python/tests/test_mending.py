@@ -72,6 +72,12 @@ def test_checkpoints_are_listed_saved_and_kept(cluster: coterie.Cluster, tmp_pat
     assert job.checkpoints() == []
 
 
+def test_a_failed_job_says_that_its_checkpoint_was_never_made(cluster: coterie.Cluster, caplog: pytest.LogCaptureFixture) -> None:
+    with pytest.raises(coterie.JobFailed):
+        cluster.submit("sleep 3.5; exit 65", args=["a"], checkpoint="stat").result()
+    assert sum("without ever making its checkpoint stat:" in message for message in caplog.messages) == 1
+
+
 def test_a_running_job_is_held_and_concluded_without_a_shard(cluster: coterie.Cluster) -> None:
     job = cluster.submit("[ $1 = a ] || sleep 600; echo $1", args=["a", "b"], merge="tr a A")
     until(lambda: job.status()["shards"]["successful"] == 1 and [shard.shard for shard in job.running()] == [1])

@@ -79,6 +79,9 @@ class Job(Retrier):
                 status = self._status(transport, 0 if must_be_map else seconds)
                 if must_be_map and _map_results.MAP_LEAF not in status["leaf"]:
                     raise ValueError(f"job {self.id} was not started by Cluster.map: read it with result() or results()")
+                # Reading the results gives the warnings of a job that has some.
+                if status["state"] in ("failed", "cancelled"):
+                    wait_log.warn_of_checkpoints(status)
                 if status["state"] != "running":
                     return status
                 must_be_map = False
@@ -208,6 +211,7 @@ class Job(Retrier):
                     warnings.warn(message, JobWarning, stacklevel=3)
                 yield result
         if stream.end["state"] not in ("succeeded", "partial"):
+            wait_log.warn_of_checkpoints(stream.end)
             raise self._failure(transport, stream.end)
         if stream.removed:
             raise CoterieError("notFound", f"{stream.removed} results of job {self.id} were delivered before, and have been removed")

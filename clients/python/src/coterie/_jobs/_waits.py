@@ -1,7 +1,8 @@
-"""Logs why a job waits, why its shards start over and which nodes it avoids, for callers that block on it."""
+"""Logs why a job waits, why its shards start over, what is wrong with their checkpoints and which nodes it avoids, for callers that block on it."""
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -19,6 +20,7 @@ class WaitLog:
         self._restarts = 0
         self._avoided: set[str] = set()
         self._has_named_idle = False
+        self._checkpoint_subjects: set[str] = set()
 
     def check(self, read_status: Callable[[], Mapping[str, Any]]) -> None:
         if time.monotonic() - self._checked < self.SECONDS * 0.9:
@@ -36,6 +38,14 @@ class WaitLog:
                 self._avoided.add(unfit["node"])
                 log.warning("coterie: job %s avoids node %s for now: %s", status["id"], unfit["node"], unfit["reason"])
         self._has_named_idle = self._has_named_idle or log_idle_workers(status)
+        self.warn_of_checkpoints(status)
+
+    def warn_of_checkpoints(self, status: Mapping[str, Any]) -> None:
+        """Logs each warning once, although it passes from shard to shard and its figures change."""
+        for warning in status.get("checkpointWarnings", []):
+            if (subject := re.sub(r"^shard \d+ ([^:]*).*", r"\1", warning)) not in self._checkpoint_subjects:
+                self._checkpoint_subjects.add(subject)
+                log.warning("coterie: job %s: %s", status["id"], warning)
 
 
 def log_idle_workers(status: Mapping[str, Any]) -> bool:
