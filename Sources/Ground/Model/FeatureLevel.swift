@@ -151,4 +151,7 @@ public enum FeatureLevel {
     public static let rolloutVerdicts: Int = 7
 
     // MARK: Release 0.8.0
+
+    /// No leaf turns off the buffers of a command with a checkpoint, so the cache may reuse the results of such a job.
+    public static let bufferedCheckpoints: Int = 8
 }

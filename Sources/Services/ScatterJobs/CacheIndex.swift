@@ -250,7 +250,10 @@ extension ScatterJob {
     /// The ranges of successful shards whose results are still stored and can be trusted, in ascending order, each with
     /// the index of its result batch.
     fileprivate var storedResults: [(shards: Range<Int>, batch: Int)] {
-        guard hasTrustedAnswers else { return [] }
+        // The leaves of release 0.7.0 turned off the buffers of a command with a checkpoint, which could corrupt its output.
+        guard hasTrustedAnswers, spec.checkpoint == nil || createdAtLevel >= FeatureLevel.bufferedCheckpoints else {
+            return []
+        }
         return results.indices.filter { !results[$0].blobs.contains(where: \.isReleased) }
             .flatMap { batch in results[batch].done.ranges.map { ($0, batch) } }
             .sorted { $0.shards.lowerBound < $1.shards.lowerBound }

@@ -58,6 +58,19 @@ extension JobBench {
         }
     }
 
+    @Test(arguments: [(7, nil, true), (7, "state", false), (8, "state", true)] as [(Int, String?, Bool)])
+    func resultsThatAnUnbufferedCommandMayHaveCorruptedAreNotReused(level: Int, checkpoint: String?, isReused: Bool) {
+        var bench = JobBench(.index(1), level: level) { ($0.spec.cache, $0.spec.checkpoint) = (true, checkpoint) }
+        bench.send(.claim)
+        var commit = ScatterJobCommand.Commit()
+        (commit.epoch, commit.cacheKeys.blob, commit.cacheKeys.endShard) = (1, bench.blob(), 1)
+        bench.send(.commit(commit))
+        bench.settle(done: [0])
+        var index = CacheIndex()
+        index.add([(0, .absent)], from: commit.cacheKeys.blob, of: bench.job.key)
+        #expect(index.places(of: [.absent], among: [bench.job]).map(\.count) == [isReused ? 1 : 0])
+    }
+
     @Test func collectedResultsGoLast() {
         var bench = JobBench(.arguments) { $0.spec.cache = true }
         bench.feed([(10, 1, 10)], isLast: true)
