@@ -1,4 +1,4 @@
-"""Logs why a job waits, why its shards start over, what is wrong with their checkpoints and which nodes it avoids, for callers that block on it."""
+"""Logs what holds up a job or endangers its work, for callers that block on it."""
 
 from __future__ import annotations
 
