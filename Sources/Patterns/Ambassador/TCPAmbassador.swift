@@ -4,6 +4,7 @@ import PatternKit
 import EventLoop
 import Model
 import Protocol
+import Transport
 
 public struct TCPAmbassadorOptions: Sendable {
     public static let retryLimit = 100
@@ -16,6 +17,8 @@ public struct TCPAmbassadorOptions: Sendable {
     /// Pause after all addresses of the service have been tried.
     public var retryDelay: TimeSpan = .milliseconds(100)
     public var maxConnections = 10_000
+    /// If set, connections over loopback are served only for this user and root.
+    public var owner: UInt32?
     public var inherited: InheritedListeners = .current
 
     public init(listen: SocketAddress) { self.listen = listen }
@@ -27,6 +30,8 @@ public final class TCPAmbassador: ProgressSource {
     private let route: any ServiceRoute
     private var listener: Listener?
     private let counter: FlowCounter
+    private let report: Report
+    private var hasRefusedUser: Bool = false
     private let connections: ForwardedConnections
     private var stopping: GracefulStop?
     /// Short, because the ambassador cannot tell a request from data that gets no answer.
@@ -41,6 +46,7 @@ public final class TCPAmbassador: ProgressSource {
         self.loop = loop
         self.options = options
         self.route = route
+        self.report = report
         counter = FlowCounter("\(options.listen)", unit: "connections")
         let limits = ForwardedConnections.Limits(
             connectTimeout: options.connectTimeout, retries: options.retries, retryDelay: options.retryDelay,
@@ -52,9 +58,20 @@ public final class TCPAmbassador: ProgressSource {
         let listener = try ListenerHandover.open(loop: loop, at: options.listen, inherited: options.inherited)
         listener.onConnection = { [weak self] stream in
             guard let self else { return stream.close() }
+            if let owner = options.owner, stream.isFromOtherLocalUser(than: owner) { return refuse(stream) }
             connections.add(stream, by: route, counter: counter)
         }
         self.listener = listener
+    }
+
+    /// Reports only the first refusal, so that another user cannot fill the log.
+    private func refuse(_ stream: ByteStream) {
+        if !hasRefusedUser {
+            let user: String = stream.peerUID.map { "uid \($0)" } ?? "an unknown user"
+            report("ambassador: refused \(user): outside a pod, it serves only its own user and root")
+        }
+        hasRefusedUser = true
+        stream.close()
     }
 
     /// Nil before ``start()``.

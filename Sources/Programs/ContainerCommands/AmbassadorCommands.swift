@@ -2,6 +2,7 @@
 import ArgumentParser
 import Client
 import CommandKit
+import Glibc
 import PatternKit
 import Ambassador
 import Manifests
@@ -210,15 +211,22 @@ package struct AmbassadorTCP: StrictCommand {
 package struct AmbassadorQueue: StrictCommand {
     package static let configuration = CommandConfiguration(
         commandName: "queue", abstract: "The cluster's queues on the pod's localhost, in beanstalkd's protocol.",
-        discussion: "coterie ambassador queue --listen 127.0.0.1:11300")
+        discussion: """
+            Outside a pod, a loopback address serves only your user and root.
+
+            coterie ambassador queue --listen 127.0.0.1:11300
+            """)
     @Option(help: ArgumentHelp("HOST:PORT to listen on.", valueName: "address")) var listen = "127.0.0.1:11300"
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     package init() {}
 
     package func run() throws {
-        let options = TCPAmbassadorOptions(listen: try resolveAddress(listen, for: "--listen"))
-        try SuppliedRun.run { client, loop in
+        var options = TCPAmbassadorOptions(listen: try resolveAddress(listen, for: "--listen"))
+        // The containers of a pod may have different users.
+        let isInPod: Bool = environment("COTERIE_POD") != nil || environment("KUBERNETES_SERVICE_HOST") != nil
+        options.owner = isInPod ? nil : geteuid()
+        try SuppliedRun.run { [options] client, loop in
             let route = ClusterRoute(client: client, service: "queue")
             return SuppliedRun(TCPAmbassador(loop: loop, options: options, route: route))
         }

@@ -100,11 +100,9 @@ final class QueueServer {
         self.listener = listener
         listener.onConnection = { [weak self] stream in
             guard let self else { return stream.close() }
-            if let owner, stream.localAddress?.isLoopback ?? false {
-                guard let uid = stream.peerUID, uid == owner || uid == 0 else {
-                    self.onRefused?()
-                    return stream.close()
-                }
+            if let owner, stream.isFromOtherLocalUser(than: owner) {
+                self.onRefused?()
+                return stream.close()
             }
             let secure = SecureStream(loop: self.loop, stream: stream, tls: nil)
             self.serve(secure, pending: [])
