@@ -210,7 +210,7 @@ package struct ExpandCommand: ParsableCommand {
         switch platform {
         case .coterie:
             try kubernetes.refuse()
-            try printPods(of: set.objects)
+            try printPods(of: set.printableObjects)
         case .kubernetes: try kubernetes.print(set)
         }
     }
