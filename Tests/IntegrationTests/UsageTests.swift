@@ -78,11 +78,14 @@ extension Integration {
                     "scatter", "--name", "j", "--index", "2", "--parallel", "1", "--cpus", "1", "--memory", "256Mi",
                     "--detach", "--leaf", leaf,
                 ])
+                let allowed = try await caller("read,pods")
                 let running = try await eventually("the shard has written", within: 60) { () -> JSONValue? in
-                    let answer = try await reader.send("GET /v1/gathers/j/stderr").json
+                    let answer = try await allowed.send("GET /v1/gathers/j/stderr").json
                     return answer["shards"]?.arrayValue?.first?["stderr"] == "waiting\n" ? answer : nil
                 }
                 #expect(!running.text().contains("result"))
+                #expect(
+                    try await reader.ok("GET /v1/gathers/j/stderr").json["shards"]?.arrayValue?.first?["stderr"] == "")
                 try await eventually("the shard has figures") {
                     let shard = try await reader.ok("GET /v1/gathers/j/usage").json["shards"]?.arrayValue?.first
                     return shard?["shard"] == 1 && shard?["cpuLimit"]?.doubleValue == 1

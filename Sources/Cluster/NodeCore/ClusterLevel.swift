@@ -93,7 +93,7 @@ extension NodeCore {
 
     /// The level that clients can use: the cluster's, or the one that it is about to take. Commands that need the
     /// coming level wait until it is raised.
-    var usableLevel: Int {
+    public var usableLevel: Int {
         state.isLevelHeld ? state.level : max(state.level, knownLevels().map(\.level).min() ?? options.highestLevel)
     }
 

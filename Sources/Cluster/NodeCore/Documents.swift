@@ -21,7 +21,8 @@ extension Query {
 
 extension NodeCore {
     /// The answer from the state that this node has applied. Public for drivers, which serve watches.
-    public func document(_ query: Query) -> Result<JSONValue, CoterieError> {
+    /// - Parameter viewer: decides only what a document shows. The caller has checked the permission for the query.
+    public func document(_ query: Query, for viewer: Authority = .operator) -> Result<JSONValue, CoterieError> {
         func found(_ document: JSONValue?, _ what: @autoclosure () -> String) -> Result<JSONValue, CoterieError> {
             document.map { .success($0) } ?? .failure(CoterieError(.notFound, "there is no \(what())"))
         }
@@ -94,20 +95,20 @@ extension NodeCore {
                 state.scheduling.serviceDocument(name, address: addressOfNode, holders: state.leases.podThatHolds),
                 "Service \(name)")
         case .images: return .success(state.scheduling.imageListDocument(architectures: architectures))
-        case .gathers: return .success(gatherListDocument(nil))
-        case .selectedGathers(let filter): return .success(gatherListDocument(filter))
+        case .gathers: return .success(gatherListDocument(nil, for: viewer))
+        case .selectedGathers(let filter): return .success(gatherListDocument(filter, for: viewer))
         case .ownGathers(let filter):
             return .success(["ids": .strings(filter.owner == nil ? [] : gathers(filter).jobs.map(\.id))])
-        case .leaf(let pod, let id): return found(leafDocument(pod, of: id), "gather \(id)")
-        case .gather(let id): return found(gatherDocument(id), "gather \(id)")
+        case .leaf(let pod, let id): return found(leafDocument(pod, of: id, for: viewer), "gather \(id)")
+        case .gather(let id): return found(gatherDocument(id, for: viewer), "gather \(id)")
         case .attemptHistory(let id, let withLogs):
-            return found(historyDocument(id, withLogs: withLogs), "gather \(id)")
+            return found(historyDocument(id, withLogs: withLogs, for: viewer), "gather \(id)")
         case .checkpoints(let id, let first, let isSingle):
             return found(checkpointDocument(id, from: first, isSingle: isSingle), "gather \(id)")
         case .scatterRevision(let id):
             return .success(["revision": state.scatter[id].map { JSONValue($0.revision) } ?? .null])
         case .scatterRecord(let id, let segments, let batches):
-            return found(scatterRecord(id, segments: segments, batches: batches), "gather \(id)")
+            return found(scatterRecord(id, segments: segments, batches: batches) { $0 }, "gather \(id)")
         case .credentials:
             return .success(state.credentials.listDocument(at: (clocks.minute(now: now) ?? clocks.ownMinute ?? 0) * 60))
         case .keys:
@@ -122,8 +123,8 @@ extension NodeCore {
         }
     }
 
-    public func answerQuery(_ query: Query) -> ClientResponse {
-        switch document(query) {
+    public func answerQuery(_ query: Query, for viewer: Authority) -> ClientResponse {
+        switch document(query, for: viewer) {
         case .success(let value): .success(value.utf8)
         case .failure(let error): .failure(error)
         }

@@ -94,11 +94,7 @@ extension NodeCore {
         }
         if !gathers.isEmpty {
             changes.topics.insert(.gathers)
-            for id in gathers {
-                guard let gather = state.scheduling.gather(id) else { continue }
-                effects.append(
-                    .event(NodeEvent(kind: "gather.change", subject: state.scheduling.gatherDocument(gather))))
-            }
+            for id in gathers where state.scheduling.gather(id) != nil { publishChange(ofJob: id, census: nil) }
         }
         publishScatterChanges()
         for key in state.leases.takePassed() where key.hasPrefix(LeaseMachine.electionPrefix) {

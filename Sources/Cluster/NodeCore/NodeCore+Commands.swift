@@ -2,6 +2,7 @@
 import Consensus
 import Model
 import Protocol
+import ScatterJobs
 import Scheduling
 import Wire
 
@@ -79,6 +80,16 @@ extension NodeCore {
         performRouted()
     }
 
+    /// Answers an allowed query from the state that this node has applied.
+    mutating func serve(_ query: Query, _ id: RequestID, for viewer: Authority) {
+        var needsDriver: Bool = isLongList(query)
+        if case .scatterRecord(let job, _, _) = query {
+            needsDriver = state.scatter[job]?.spec.environment.hasSealedValues == true
+        }
+        effects.append(
+            needsDriver ? .respondFromState(id, query, viewer: viewer) : .respond(id, answerQuery(query, for: viewer)))
+    }
+
     /// Carries out the router's effects.
     private mutating func performRouted() {
         guard !router.effects.isEmpty else { return }
@@ -90,10 +101,8 @@ extension NodeCore {
                 if kind == .forward, traces.isOn { traceForwarded(payload, to: to, address) }
                 effects.append(.peerFrame(kind, payload, to: to, address: address))
             case .confirm(let read): raftInput(.readIndex(context: read))
-            case .serve(.query(let id, let query), nil) where isLongList(query):
-                effects.append(.respondWithList(id, query))
-            case .serve(.query(let id, let query), let error):
-                effects.append(.respond(id, error.map { .failure($0) } ?? answerQuery(query)))
+            case .serve(.query(let id, let query, let viewer), nil): serve(query, id, for: viewer)
+            case .serve(.query(let id, _, _), let error?): effects.append(.respond(id, .failure(error)))
             case .serve(.local(let id), let error): effects.append(.localReadReady(id, error))
             case .serve(.permission(let id), let error): held.readDone(id, error)
             }

@@ -24,7 +24,7 @@ extension NodeCore {
     }
 
     /// `{"gathers":[…]}`, oldest first. With a filter it also has `total`, and a page before the last one has `next`.
-    func gatherListDocument(_ filter: JobFilter?) -> JSONValue {
+    func gatherListDocument(_ filter: JobFilter?, for viewer: Authority) -> JSONValue {
         let (jobs, total): ([(uid: UInt64, id: String)], Int) = gathers(filter ?? JobFilter())
         let census: LeafCensus? = leafCensus
         var documents: [JSONValue] = []
@@ -33,7 +33,8 @@ extension NodeCore {
             // The jobs of a very long log entry share a uid, and must share a page.
             hasMore = bytes >= NodeCore.pageBytes && uid > last
             if hasMore { break }
-            guard let document = gatherDocument(id, census: census) else { continue }
+            let isWhole: Bool = showsStandardError(ofJob: id, to: viewer)
+            guard let document = gatherDocument(id, census: census, withStandardError: isWhole) else { continue }
             if filter?.after != nil { bytes += document.utf8.count }
             documents.append(document)
             last = uid

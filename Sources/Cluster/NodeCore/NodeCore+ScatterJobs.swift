@@ -155,18 +155,24 @@ extension NodeCore {
         return state.milliseconds + UInt64(clamping: (now - max(since, appliedAt)).milliseconds)
     }
 
-    package func gatherDocument(_ id: String) -> JSONValue? {
-        gatherDocument(id, census: state.scatter.running.contains(id) ? leafCensus : nil)
+    package func gatherDocument(_ id: String, for viewer: Authority = .operator) -> JSONValue? {
+        gatherDocument(
+            id, census: state.scatter.running.contains(id) ? leafCensus : nil,
+            withStandardError: showsStandardError(ofJob: id, to: viewer))
     }
 
-    func gatherDocument(_ id: String, census: LeafCensus?) -> JSONValue? {
-        guard let job = state.scatter[id] else {
-            return state.scheduling.gather(id).map(state.scheduling.gatherDocument)
+    func gatherDocument(_ id: String, census: LeafCensus?, withStandardError: Bool) -> JSONValue? {
+        guard let whole = state.scatter[id] else {
+            return state.scheduling.gather(id).map {
+                state.scheduling.gatherDocument(withStandardError ? $0 : $0.withoutStandardError)
+            }
         }
-        guard !job.isDeleted else { return nil }
+        guard !whole.isDeleted else { return nil }
+        let job: ScatterJob = withStandardError ? whole : whole.withoutStandardError
         let pods = job.state.isTerminal ? [] : state.scheduling.pods(ownedBy: .gather(id))
-        let document = job.document(
+        var document = job.document(
             pods: pods.map(\.name), state.scheduling, now: presentLogTime, census: census, among: state.scatter)
+        if !withStandardError, whole.hasStandardError { document = document.adding("stderrWithheld", true) }
         guard !pods.isEmpty else { return document }
         // The job's root pod uses the following fields to decide how long to wait for a leaf pod that has gone silent.
         var podNodes: [String: String] = [:]
@@ -192,8 +198,8 @@ extension NodeCore {
     }
 
     /// The members of a job's document that one leaf needs.
-    package func leafDocument(_ pod: String, of id: String) -> JSONValue? {
-        guard let job = state.scatter[id], !job.state.isTerminal else { return gatherDocument(id) }
+    package func leafDocument(_ pod: String, of id: String, for viewer: Authority = .operator) -> JSONValue? {
+        guard let job = state.scatter[id], !job.state.isTerminal else { return gatherDocument(id, for: viewer) }
         var members: JSONMembers = .pairs([
             "state": .string(job.state.rawValue), "graceMilliseconds": .int(options.silentNodeGrace.milliseconds),
         ])
@@ -203,8 +209,9 @@ extension NodeCore {
         return .object(members)
     }
 
-    func historyDocument(_ id: String, withLogs: Bool) -> JSONValue? {
-        guard let job = state.scatter[id], !job.isDeleted else { return nil }
+    func historyDocument(_ id: String, withLogs: Bool, for viewer: Authority) -> JSONValue? {
+        guard var job = state.scatter[id], !job.isDeleted else { return nil }
+        if !showsStandardError(ofJob: id, to: viewer) { job = job.withoutStandardError }
         return ["history": .string(Base64.encode((withLogs ? job.history : job.history.withoutLogs).encoded))]
     }
 
@@ -221,8 +228,10 @@ extension NodeCore {
     }
 
     /// A ``ScatterJobUpdate``; nil for an unknown job.
-    func scatterRecord(_ id: String, segments: Int, batches: Int) -> JSONValue? {
-        guard let job = state.scatter[id] else { return nil }
+    /// - Parameter opening: gives the plain value of a variable. Only the driver has the key.
+    public func scatterRecord(_ id: String, segments: Int, batches: Int, opening: (String) -> String) -> JSONValue? {
+        guard var job = state.scatter[id] else { return nil }
+        job.spec.environment = job.spec.environment.mapValues(opening)
         let update = ScatterJobUpdate(of: job, segments: segments, batches: batches, now: presentLogTime)
         return update.document(withCauses: state.level >= FeatureLevel.causes)
     }
@@ -242,11 +251,17 @@ extension NodeCore {
         }
         changes.topics.insert(.gathers)
         let census: LeafCensus? = leafCensus
-        for id in changes.untoldJobs.sorted() {
-            if let document = gatherDocument(id, census: census) {
-                effects.append(.event(NodeEvent(kind: "gather.change", subject: document)))
-            }
-        }
+        for id in changes.untoldJobs.sorted() { publishChange(ofJob: id, census: census) }
         (changes.untoldJobs, changes.jobsToldAt) = ([], now)
+    }
+
+    mutating func publishChange(ofJob id: String, census: LeafCensus?) {
+        guard let shown = gatherDocument(id, census: census, withStandardError: false) else { return }
+        var event = NodeEvent(kind: "gather.change", subject: shown)
+        let mayDiffer: Bool = state.scatter[id].map { $0 != $0.withoutStandardError } ?? true
+        if mayDiffer, let whole = gatherDocument(id, census: census, withStandardError: true), whole != shown {
+            event.confidential = NodeEvent.Confidential(job: id, owner: state.owner(ofJob: id), subject: whole)
+        }
+        effects.append(.event(event))
     }
 }

@@ -137,8 +137,9 @@ public enum NodeEffect: Sendable {
     case sendSnapshot(SnapshotSend)
     case storeSnapshotChunk(InstallSnapshot)
     case respond(RequestID, ClientResponse)
-    /// The request may now be answered from the applied state: see ``NodeCore/isLongList(_:)``.
-    case respondWithList(RequestID, Query)
+    /// The driver may now answer the request from the applied state. The answer is a long list (``NodeCore/isLongList(_:)``),
+    /// or a job's record whose variables the driver must open.
+    case respondFromState(RequestID, Query, viewer: Authority)
     /// The answer to `.local`.
     case localResult(UInt64, Result<StateResult, CoterieError>)
     /// The answer to `.localRead`: the node has applied everything that was committed when the read began. Carries an
@@ -175,10 +176,18 @@ public enum LogLevel: String, Sendable, Comparable, CaseIterable {
 
 /// An event for people and programs, shown by `coterie events`.
 public struct NodeEvent: Hashable, Sendable {
+    /// The subject for those who may read a job's standard error.
+    public struct Confidential: Hashable, Sendable {
+        public let job: String
+        public let owner: String?
+        public let subject: JSONValue
+    }
+
     /// `member.join`, `.suspect`, `.alive`, `.dead`, `.leave` or `.update`; `leader.change`, `voter.change`,
     /// `pod.change`, `pod.evict`, `workload.change`, `gather.change` or `election.change`.
     public var kind: String
     public var subject: JSONValue
+    public var confidential: Confidential?
 
     public init(kind: String, subject: JSONValue) {
         self.kind = kind

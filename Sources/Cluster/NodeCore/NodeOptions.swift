@@ -21,6 +21,8 @@ public struct NodeOptions: Sendable {
     public var expect: Int
     public var startCounter: UInt64
     public var httpPort: UInt16
+    /// Whether the console answers only the agent's user and root without a token, who could also ask as operators.
+    public var isConsolePrivate: Bool = false
     public var queuePort: UInt16
     public var version: String
     /// The highest feature level (version of the log's commands) that this node can apply. Tests of upgrades set other

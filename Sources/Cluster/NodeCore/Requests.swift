@@ -81,9 +81,13 @@ extension NodeCore {
         case (.refused(let error), _, _): effects.append(.respond(id, .failure(error)))
         case (.allowed, .query(.ownGathers(var filter)), .query):
             filter.owner = jobOwner(authority)
-            startRead(.query(id, .ownGathers(filter)))
+            startRead(.query(id, .ownGathers(filter), viewer: authority))
         case (.allowed, .query(let query), .query):
-            if query.isLocal { effects.append(.respond(id, answerQuery(query))) } else { startRead(.query(id, query)) }
+            if query.isLocal {
+                serve(query, id, for: authority)
+            } else {
+                startRead(.query(id, query, viewer: authority))
+            }
         case (.allowed, _, .command(let command)) where withholds(command, from: authority, origin: .request(id)): break
         case (.allowed, _, .command(let command)): carryOut(.command(state.attributing(command, to: authority)), id)
         case (.allowed, _, _): carryOut(request, id)
@@ -159,8 +163,11 @@ extension NodeCore {
             }
             switch request {
             case .query(let id, let query, let authority):
-                let refusal = decide(.query(query), by: authority, from: .request(id))
-                effects.append(.respond(id, refusal.map { .failure($0) } ?? answerQuery(query)))
+                if let refusal = decide(.query(query), by: authority, from: .request(id)) {
+                    effects.append(.respond(id, .failure(refusal)))
+                } else {
+                    serve(query, id, for: authority)
+                }
             case .client(let id, .command(let command), let authority):
                 settle(command, origin: .request(id), authority, from: .request(id))
             case .local(let id, let command, let authority):

@@ -77,7 +77,7 @@ public enum Query: Hashable, Sendable {
     case leaf(String, gather: String)
     /// The attempts to run the shards of a scatter job. With `isLocal`, the node asks no other node.
     case attempts(gather: String, after: Int, isLocal: Bool)
-    /// The last part of what each running shard has written to standard error.
+    /// The running shards. Those who may read the job's results also get the end of their standard error.
     case runningErrors(gather: String)
     /// The nodes and durations of a scatter job's finished shards.
     case shardTimings(gather: String)

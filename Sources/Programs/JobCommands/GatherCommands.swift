@@ -254,7 +254,8 @@ extension GatherText {
             handle.close()
         }
         let isEach: Bool = gather.list("sources").contains { $0["use"] == "each" }
-        for text in GatherReport.failures(failures, id: id, details: details, isEach: isEach) {
+        let withheld: String? = GatherReport.withheldNote(gather)
+        for text in GatherReport.failures(failures, id: id, details: details, isEach: isEach, withheldNote: withheld) {
             writeError("coterie: \(text)")
         }
         if let advice = GatherReport.withoutCancelled(gather) { writeError("coterie: " + advice) }

@@ -17,8 +17,8 @@ package struct GatherLogs: ParsableCommand {
             "Show the standard error of a job's shards, and the standard output of those that run or have failed.",
         discussion: """
             The last \(AttemptFacts.errorLimit >> 20) MiB of each is kept with the job, and a running shard shows its last \
-            \(Inspection.Request.tailLimit >> 10) KiB. With only the permission read, this shows the last \
-            \(GatherFailure.standardErrorBytes >> 10) KiB of standard error of the first failures.
+            \(Inspection.Request.tailLimit >> 10) KiB. With only the permission read, this shows only how the \
+            first failures ended.
 
             coterie gather logs 4f2a91c07e
             coterie gather logs 4f2a91c07e --shard 7 --follow
@@ -105,6 +105,7 @@ package struct GatherLogs: ParsableCommand {
                 printer.show(errors)
                 printer.show(LogChunk(failure))
             }
+            if let note = GatherReport.withheldNote(gather) { writeError("coterie: " + note) }
         }
         if GatherText.isOver(gather) { showFailures() }
         guard !names.isEmpty || !failures.isEmpty else {

@@ -74,10 +74,16 @@ enum GatherReport {
         }
     }
 
+    /// What to tell a client whose copy of the job's document lacks standard error.
+    static func withheldNote(_ gather: JSONValue) -> String? {
+        gather["stderrWithheld"] == true
+            ? "standard error is only for the job's owner, and for the permission pods" : nil
+    }
+
     /// The first failures, each with the last lines of its command's standard error and output.
     static func failures(
         _ failures: [GatherFailure], id: String, details: [Int: Details] = [:], setupOutput: String = "",
-        isEach: Bool = false
+        isEach: Bool = false, withheldNote: String? = nil
     ) -> [String] {
         var seen: Set<String> = []
         var texts: [String] = []
@@ -99,6 +105,8 @@ enum GatherReport {
             }
             texts.append(text)
         }
+        // The advice below depends on standard error.
+        if let withheldNote { return texts + [withheldNote] }
         if details.values.contains(where: \.hasFiles) {
             texts.append("the files of failed shards: coterie gather result \(id) --failed --out DIR")
         }

@@ -21,7 +21,7 @@ extension Agent {
             guard [.pods, .gathers, .queues].contains(where: core.isLongList) else {
                 return clients.respond(id, make(core))
             }
-            lists.make(.problems, for: authority, with: make) { [weak self] in self?.clients.respond(id, $0) }
+            lists.make(Reading(.problems, by: authority), with: make) { [weak self] in self?.clients.respond(id, $0) }
         }
     }
 

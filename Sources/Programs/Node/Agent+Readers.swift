@@ -1,14 +1,30 @@
 // Connects watches, long lists and the logs of pods to their sources and their clients.
 import Model
 import NodeCore
+import NodePods
+import Protocol
+import Wire
+
+/// A query with its viewer. Equal readings can share one answer.
+struct Reading: Hashable {
+    let query: Query
+    let viewer: Authority
+
+    init(_ query: Query, by viewer: Authority) {
+        self.query = query
+        self.viewer = query.dependsOnViewer ? viewer : .operator
+    }
+}
 
 extension Agent {
     func wireReaders() {
         // Problems come from all parts of the state.
         lists.state = { [weak self] in $0 == .problems ? self?.core : self?.core.copy(forList: $0) }
-        watches.document = { [weak self] query, then in
-            guard let self else { return }
-            if core.isLongList(query) { lists.make(query, then: then) } else { then(core.answerQuery(query)) }
+        watches.document = { [weak self] reading, then in
+            self?.answerFromState(reading.query, for: reading.viewer, then: then)
+        }
+        watches.showsStandardError = { [weak self] job, owner, viewer in
+            self?.core.showsStandardError(ofJob: job, owner: owner, to: viewer) ?? false
         }
         watches.respondItem = { [weak self] id, bytes in self?.clients.item(id, bytes) }
         watches.respondMissed = { [weak self] id, what in self?.clients.item(id, Array(what.utf8), as: .missed) }
@@ -20,5 +36,20 @@ extension Agent {
         broker.onLog = { [weak self, loop] pod, stream, pending in
             _ = LogConnection(stream, pending: pending, pod: pod, loop: loop) { self?.pods.logs($0) }
         }
+    }
+
+    /// Answers an allowed query from the state that this node has applied, at once or later.
+    func answerFromState(_ query: Query, for viewer: Authority, then: @escaping (ClientResponse) -> Void) {
+        if core.isLongList(query) { return lists.make(Reading(query, by: viewer), then: then) }
+        if case .scatterRecord(let job, let segments, let batches) = query {
+            // A node that has just joined learns the key for sealed values from the log.
+            keys.follow(core.keyRegister)
+            if let record = core.scatterRecord(
+                job, segments: segments, batches: batches, opening: seals.opening(variable:))
+            {
+                return then(.success(record.utf8))
+            }
+        }
+        then(core.answerQuery(query, for: viewer))
     }
 }

@@ -29,7 +29,10 @@ extension Agent {
             }
         guard let serve else {
             do throws(CoterieError) {
-                return input(.request(id, try seals.sealing(stampingScatterJob(request, by: authority)), authority))
+                let stamped: ClientRequest = try seals.sealing(stampingScatterJob(request, by: authority))
+                let sealed: ClientRequest = try seals.sealingVariables(
+                    stamped, level: core.usableLevel, among: core.scatterJobs)
+                return input(.request(id, sealed, authority))
             } catch { return refuse(error) }
         }
         if let refusal = decide(asked, authority, from: .request(id)) { refuse(refusal) } else { serve() }
@@ -46,7 +49,7 @@ extension Agent {
         case .usage(let parameters): return { self.answerUsage(parameters, for: id) }
         case .queueHistory(let name):
             return respond(.success(self.usage.history.queueDocument(name, now: self.loop.now).utf8))
-        case .runningErrors(let gather): return { self.answerRunningErrors(of: gather, for: id) }
+        case .runningErrors(let gather): return { self.answerRunningErrors(of: gather, for: id, authority) }
         case .shardTimings(let gather): return { self.answerShardTimings(of: gather, for: id) }
         case .tubeUse: return respond(.success(RemoteTubeUse.document(of: self.queueServer.tubeUse).utf8))
         case .reservations(let after):
@@ -55,7 +58,8 @@ extension Agent {
         case .snapshot: return { self.input(.localRead(self.exports.begin(id))) }
         case .snapshotPiece(let export, let offset): return respond(self.exports.piece(of: export, at: offset))
         case .attempts(let gather, let after, let isLocal):
-            return { self.findAttempts(AttemptRequest(gather: gather, after: after), isLocal: isLocal, for: id) }
+            let parameters = AttemptRequest(gather: gather, after: after)
+            return { self.findAttempts(parameters, isLocal: isLocal, for: id, authority) }
         case .ownArchive(let digest): return respond(self.ownArchive(digest, of: authority))
         case .ownPod: return respond(self.ownPod(of: authority))
         case .notice(let container, let kind, let text):
@@ -241,16 +245,31 @@ extension Agent {
         guard let gather = order["gather"]?.stringValue, let lines = order["lines"]?.stringValue else {
             return .failure(CoterieError(.badInput, "attempts need a gather and lines"))
         }
-        do throws(CoterieError) { try attempts.add(lines, of: gather) } catch { return .failure(error) }
+        do throws(CoterieError) { try attempts.add(lines, of: gather, key: core.scatterJobs[gather]?.key) } catch {
+            return .failure(error)
+        }
         return .done
     }
 
     /// Answers with the record of a gather's shard attempts, which is kept by the node that ran the gather's root pod.
     /// If that is not this node, asks the root pod's node, or all live nodes if the pod's location is no longer known.
-    private func findAttempts(_ parameters: AttemptRequest, isLocal: Bool, for id: RequestID) {
+    private func findAttempts(_ parameters: AttemptRequest, isLocal: Bool, for id: RequestID, _ viewer: Authority) {
+        let isWhole: Bool = core.showsStandardError(ofJob: parameters.gather, to: viewer)
+        let respond: (JSONValue) -> Void = { [weak self] document in
+            guard !isWhole else { return self?.clients.respond(id, .success(document.utf8)) ?? () }
+            // Parsing a full answer takes longer than Raft can wait.
+            self?.loop.blocking {
+                AttemptRecords.withoutStandardError(document).utf8
+            } then: {
+                self?.clients.respond(id, .success($0))
+            }
+        }
+        let key: UInt64? = core.scatterJobs[parameters.gather]?.key
         let root = core.rootPod(ofGather: parameters.gather).flatMap { locate($0) }
-        if let found = attempts.document(parameters.gather, after: parameters.after), root == nil || root == .here {
-            return clients.respond(id, .success(found.utf8))
+        if let found = attempts.document(parameters.gather, key: key, after: parameters.after),
+            root == nil || root == .here
+        {
+            return respond(found)
         }
         var nodes: [SocketAddress] = []
         if case .node(let address) = root { nodes = [address] }
@@ -264,10 +283,10 @@ extension Agent {
         let peers = PeerClients(loop: loop, origin: "the root's node", timeout: .seconds(2))
         let query: Query = .attempts(gather: parameters.gather, after: parameters.after, isLocal: true)
         var isFound = false
-        peers.query(query, atEach: nodes, key: keys.keyring.oldest) { [weak self] document in
+        peers.query(query, atEach: nodes, key: keys.keyring.oldest) { document in
             guard !isFound else { return }
             isFound = true
-            self?.clients.respond(id, .success(document.utf8))
+            respond(document)
             peers.close()
         } then: { [weak self] in
             if !isFound { self?.clients.respond(id, .failure(parameters.unknown)) }

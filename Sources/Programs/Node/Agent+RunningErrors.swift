@@ -1,6 +1,6 @@
-// Answers queries for the last standard error output of a scatter job's running shards. The job's root has that output,
-// but clients with only read permission may not connect to the root, because it also serves the shards' input and
-// output. So the agent queries the root and passes on only standard error.
+// Answers queries for a scatter job's running shards. The job's root knows them, but clients with only read permission may
+// not connect to the root, because it also serves the shards' input and output. So the agent queries the root. It passes on
+// the end of standard error to those who may read the job's results.
 import API
 import Client
 import EventLoop
@@ -16,7 +16,7 @@ extension Agent {
     /// How long to wait for the root. The root itself waits up to two seconds for a leaf that does not answer.
     private static let rootTimeout: TimeSpan = .seconds(4)
 
-    func answerRunningErrors(of gather: String, for id: RequestID) {
+    func answerRunningErrors(of gather: String, for id: RequestID, _ viewer: Authority) {
         let client = ClusterClient(
             loop: loop, endpoints: [SocketAddress(host: .unix(path: directory.socketPath), port: 0)], key: nil,
             origin: "this node", timeout: Agent.rootTimeout)
@@ -26,8 +26,13 @@ extension Agent {
                 let api = ClusterAPI(client: client, loop: loop, caller: options.name) { self.seconds }
                 let running: [ShardActivity] = try await runningShards(of: gather, api)
                 let longest = running.sorted { $0.milliseconds > $1.milliseconds }.prefix(Agent.runningShardLimit)
-                let document: JSONValue = ["total": JSONValue(running.count), "shards": .array(longest.map(\.errors))]
-                clients.respond(id, .success(document.utf8))
+                let isShown: Bool = core.showsStandardError(ofJob: gather, to: viewer)
+                var members: JSONMembers = .pairs([
+                    "total": JSONValue(running.count),
+                    "shards": .array(longest.map { $0.document(withStandardError: isShown) }),
+                ])
+                members.flag("stderrWithheld", !isShown)
+                clients.respond(id, .success(JSONValue.object(members).utf8))
             } catch { clients.respond(id, .failure(error)) }
         }
     }
@@ -57,9 +62,10 @@ extension Agent {
 extension ShardActivity {
     /// The running shard with the end of its standard error, as JSON. Time and text are null if the shard's leaf has
     /// not answered.
-    fileprivate var errors: JSONValue {
+    fileprivate func document(withStandardError: Bool) -> JSONValue {
         let hasAnswered: Bool = milliseconds > 0
-        let text = String(ending: standardError.bytes, limit: standardError.bytes.count)
+        let text: String =
+            withStandardError ? String(ending: standardError.bytes, limit: standardError.bytes.count) : ""
         return [
             "shard": JSONValue(shard), "attempt": JSONValue(attempt), "node": .string(node),
             "milliseconds": hasAnswered ? JSONValue(milliseconds) : .null,

@@ -22,6 +22,7 @@ extension Agent {
             settings.architecture = "arm64"
         #endif
         settings.snapshotEntries = 50_000
+        settings.isConsolePrivate = options.httpUsers == .owner
         settings.queueMemory = options.queueMemory
         settings.queueJobBytes = options.queueJobBytes
         settings.highestLevel = options.highestLevel

@@ -507,7 +507,8 @@ public final class Agent {
             }
         case .storeSnapshotChunk(let chunk): storage.storeChunk(chunk)
         case .respond(let id, let response): clients.respond(id, response)
-        case .respondWithList(let id, let query): lists.make(query) { [weak self] in self?.clients.respond(id, $0) }
+        case .respondFromState(let id, let query, let viewer):
+            answerFromState(query, for: viewer) { [weak self] in self?.clients.respond(id, $0) }
         case .localResult(let id, let result):
             if !tokenCommandEnded(id, result) { queueServer.completed(id, result) }
         case .localReadReady(let id, let error):

@@ -3,10 +3,11 @@
 // entries. Other nodes query that node.
 import Model
 import NodeCore
+import ScatterJobs
 import Wire
 
 /// The attempt records of the gathers whose roots ran on this node. A record is a list of "pieces", one for each report
-/// of the root. A piece is text with one JSON array on each line; only the client that reads the record parses it.
+/// of the root. A piece is text with one JSON array on each line; a node parses it only to leave out standard error.
 struct AttemptRecords {
     /// The size limits in bytes: for the records of all gathers together, for one gather's record, for one answer, and
     /// for one piece.
@@ -14,6 +15,8 @@ struct AttemptRecords {
 
     private struct Gather {
         var id: String
+        /// The job's key, if it has one. It keeps a later job with the same id, which may be somebody else's, from the record.
+        var key: UInt64?
         var pieces: [String] = []
         /// How many of the oldest pieces were dropped and are no longer in `pieces`.
         var forgotten = 0
@@ -29,13 +32,15 @@ struct AttemptRecords {
     private var gathers: [Gather] = []
     private var bytes = 0
 
-    mutating func add(_ piece: String, of id: String) throws(CoterieError) {
+    mutating func add(_ piece: String, of id: String, key: UInt64? = nil) throws(CoterieError) {
         let size = piece.utf8.count
         guard size <= AttemptRecords.pieceLimit else {
             throw CoterieError(.tooLarge, "a piece of a record has at most \(AttemptRecords.pieceLimit) bytes")
         }
-        var gather = Gather(id: id)
-        if let place = gathers.firstIndex(where: { $0.id == id }) { gather = gathers.remove(at: place) }
+        var gather = Gather(id: id, key: key)
+        if let place = gathers.firstIndex(where: { $0.id == id && (key == nil || $0.key == key) }) {
+            gather = gathers.remove(at: place)
+        }
         let before = gather.bytes
         gather.pieces.append(piece)
         gather.bytes += size
@@ -48,8 +53,9 @@ struct AttemptRecords {
     /// Returns `{"next","missed","lines"}`, or nil if the gather is unknown here. `lines` has the record's pieces,
     /// skipping the first `after`. `next` is the value of `after` for the reader's next request. `missed` counts the
     /// pieces that were dropped before the reader got them.
-    func document(_ id: String, after: Int) -> JSONValue? {
-        guard let gather = gathers.last(where: { $0.id == id }) else { return nil }
+    /// - Parameter key: nil if no replicated job has this id any more.
+    func document(_ id: String, key: UInt64? = nil, after: Int) -> JSONValue? {
+        guard let gather = gathers.last(where: { $0.id == id && (key == nil || $0.key == key) }) else { return nil }
         let start = min(max(after, gather.forgotten), gather.forgotten + gather.pieces.count)
         var (lines, next) = ("", start)
         for piece in gather.pieces[(start - gather.forgotten)...] {
@@ -60,6 +66,19 @@ struct AttemptRecords {
         return [
             "next": JSONValue(next), "missed": JSONValue(max(0, start - max(0, after))), "lines": .string(lines),
         ]
+    }
+
+    /// A ``document(_:key:after:)`` for a client that may not read the job's results. `GatherAttemptRecord` describes the
+    /// lines.
+    static func withoutStandardError(_ document: JSONValue) -> JSONValue {
+        let errorColumn: Int = 11
+        let lines: [String] = (document["lines"]?.stringValue ?? "").split(separator: "\n").compactMap { line in
+            guard let columns = (try? JSONValue(parsing: String(line)))?.arrayValue else { return nil }
+            let error: String? = columns.dropFirst(errorColumn).first?.stringValue
+            let shown: [JSONValue] = error.map { [.string($0.withoutQuote), ""] } ?? []
+            return JSONValue.array(columns.prefix(errorColumn) + shown).text() + "\n"
+        }
+        return ["next": document["next"] ?? 0, "missed": document["missed"] ?? 0, "lines": .string(lines.joined())]
     }
 }
 

@@ -7,33 +7,24 @@ import Protocol
 final class ListMaker {
     typealias Making = @Sendable (NodeCore) -> ClientResponse
 
-    private struct List: Hashable {
-        let query: Query
-        let viewer: Authority?
-    }
-
     /// The present state, or nil once the node has stopped.
     var state: (Query) -> NodeCore? = { _ in nil }
 
     private let loop: EventLoop
     private var thread: WorkerThread?
-    private var order: FIFO<(list: List, make: Making)> = FIFO()
+    private var order: FIFO<(list: Reading, make: Making)> = FIFO()
     /// All who wait for the same list get one answer.
-    private var waiting: [List: [(ClientResponse) -> Void]] = [:]
+    private var waiting: [Reading: [(ClientResponse) -> Void]] = [:]
     private var isBusy: Bool = false
 
     init(loop: EventLoop) { self.loop = loop }
 
     /// Answers from a state that is no older than this call.
-    func make(_ query: Query, then: @escaping (ClientResponse) -> Void) {
-        make(query, for: nil, with: { $0.answerQuery(query) }, then: then)
+    func make(_ list: Reading, then: @escaping (ClientResponse) -> Void) {
+        make(list, with: { $0.answerQuery(list.query, for: list.viewer) }, then: then)
     }
 
-    /// - Parameter viewer: set if the list depends on who asks.
-    func make(
-        _ query: Query, for viewer: Authority?, with make: @escaping Making, then: @escaping (ClientResponse) -> Void
-    ) {
-        let list = List(query: query, viewer: viewer)
+    func make(_ list: Reading, with make: @escaping Making, then: @escaping (ClientResponse) -> Void) {
         do { thread = try thread ?? WorkerThread(loop: loop, name: "lists") } catch {
             return then(.failure(CoterieError(.busy, "cannot start a thread for the list: \(error)")))
         }

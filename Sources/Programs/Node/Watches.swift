@@ -26,10 +26,11 @@ final class Watches {
     private var byConnection: [UInt64: Set<RequestID>] = [:]
 
     /// The documents that are being made, and whether they have changed since that began.
-    private var making: [Query: Bool] = [:]
+    private var making: [Reading: Bool] = [:]
 
     /// Makes a document, at once or later.
-    var document: ((Query, _ then: @escaping (ClientResponse) -> Void) -> Void)?
+    var document: ((Reading, _ then: @escaping (ClientResponse) -> Void) -> Void)?
+    var showsStandardError: (_ job: String, _ owner: String?, _ viewer: Authority) -> Bool = { _, _, _ in false }
     var isBehind: (RequestID) -> Bool = { _ in false }
     var respondMissed: ((RequestID, String) -> Void)?
     var respondItem: ((RequestID, [UInt8]) -> Void)?
@@ -41,7 +42,7 @@ final class Watches {
     private enum Watch {
         /// `sent` is the index of the last event that the client has, and `last` that of the last one that it wants.
         case events(sent: UInt64, last: UInt64)
-        case document(Query, topics: Set<ChangeTopic>, Delivery)
+        case document(Reading, topics: Set<ChangeTopic>, Delivery)
         case logs(resume: () -> Void, stop: () -> Void)
     }
 
@@ -54,8 +55,8 @@ final class Watches {
     /// Set while this node cannot follow the log. Watches of its state would fall silent, so they end with this error.
     var refusal: CoterieError? {
         didSet {
-            for case (let id, .document(let query, _, _)) in active where active[id] != nil {
-                if let error = refusal(of: query) { end(id, error) }
+            for case (let id, .document(let reading, _, _)) in active where active[id] != nil {
+                if let error = refusal(of: reading.query) { end(id, error) }
             }
         }
     }
@@ -80,20 +81,20 @@ final class Watches {
 
     func changed(_ topics: Set<ChangeTopic>) {
         // Many clients may watch the same document: encode it once.
-        var watchers: [Query: [RequestID]] = [:]
-        for case (let id, .document(let query, let wanted, _)) in active where !wanted.isDisjoint(with: topics) {
-            watchers[query, default: []].append(id)
+        var watchers: [Reading: [RequestID]] = [:]
+        for case (let id, .document(let reading, let wanted, _)) in active where !wanted.isDisjoint(with: topics) {
+            watchers[reading, default: []].append(id)
         }
-        for (query, ids) in watchers { refresh(query, for: ids) }
+        for (reading, ids) in watchers { refresh(reading, for: ids) }
     }
 
-    private func refresh(_ query: Query, for watchers: [RequestID]) {
-        guard making[query] == nil else { return making[query] = true }
-        making[query] = false
-        document?(query) { [weak self] answer in
+    private func refresh(_ reading: Reading, for watchers: [RequestID]) {
+        guard making[reading] == nil else { return making[reading] = true }
+        making[reading] = false
+        document?(reading) { [weak self] answer in
             guard let self else { return }
             for id in watchers {
-                guard case .success(let bytes) = answer, case .document(query, _, let delivery) = active[id],
+                guard case .success(let bytes) = answer, case .document(reading, _, let delivery) = active[id],
                     bytes != delivery.latest
                 else { continue }
                 if let error = ClientServer.refusal(ofAnswer: bytes) {
@@ -104,8 +105,8 @@ final class Watches {
                 delivery.unsent += 1
                 advance(id)
             }
-            guard making.removeValue(forKey: query) == true else { return }
-            refresh(query, for: active.compactMap { if case .document(query, _, _) = $1 { $0 } else { nil } })
+            guard making.removeValue(forKey: reading) == true else { return }
+            refresh(reading, for: active.compactMap { if case .document(reading, _, _) = $1 { $0 } else { nil } })
         }
     }
 
@@ -119,7 +120,9 @@ final class Watches {
             switch watch {
             case .events(let sent, let last):
                 guard sent < last else { return end(id, nil) }
-                guard let (index, document) = events.first(after: sent) else { return }
+                guard let viewer = owners[id],
+                    let (index, document) = events.first(after: sent, mayRead: { showsStandardError($0, $1, viewer) })
+                else { return }
                 active[id] = .events(sent: index, last: last)
                 if sent > 0, index > sent + 1 {
                     respondMissed?(
@@ -167,8 +170,9 @@ final class Watches {
 
     private func startDocument(_ id: RequestID, _ query: Query, _ topics: Set<ChangeTopic>, _ authority: Authority) {
         if let error = refusal(of: query) { return end(id, error) }
-        add(id, .document(query, topics: topics, Delivery()), authority)
-        refresh(query, for: [id])
+        let reading = Reading(query, by: authority)
+        add(id, .document(reading, topics: topics, Delivery()), authority)
+        refresh(reading, for: [id])
     }
 
     private func add(_ id: RequestID, _ watch: Watch, _ authority: Authority) {

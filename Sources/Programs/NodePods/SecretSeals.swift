@@ -76,7 +76,9 @@ package final class SecretSeals {
         return SealedSecret.file(try encrypt(bytes))
     }
 
-    private func encrypt(_ plain: [UInt8]) throws(CoterieError) -> [UInt8] {
+    func decrypt(_ ciphertext: [UInt8]) -> [UInt8]? { box.open(ciphertext) }
+
+    func encrypt(_ plain: [UInt8]) throws(CoterieError) -> [UInt8] {
         do { return try box.seal(plain) } catch { throw CoterieError(.failed, "a Secret cannot be sealed: \(error)") }
     }
 

@@ -157,8 +157,9 @@ extension World {
         case .sendSnapshot(let send): host.storage?.readSnapshot(send)
         case .storeSnapshotChunk(let chunk): host.storage?.storeChunk(chunk)
         case .respond(let id, let response): try respond(id, response, from: i)
-        case .respondWithList(let id, let query):
-            if let core = host.core { try respond(id, core.copy(forList: query).answerQuery(query), from: i) }
+        case .respondFromState(let id, let query, let viewer):
+            guard let core = host.core else { break }
+            try respond(id, core.copy(forList: query).answerQuery(query, for: viewer), from: i)
         case .localResult(let id, let result): try localResult(id, result, from: i)
         case .localReadReady(let id, let error): try localReadReady(id, error, from: i)
         case .assignments(let records):

@@ -48,6 +48,10 @@ public struct AttemptHistory: TaggedRecord, Sendable {
         return plain
     }
 
+    mutating func removeQuotes() {
+        for at in attempts.indices { attempts[at].error = attempts[at].error.withoutQuote }
+    }
+
     /// The ended attempts, as the HTTP API gives them.
     public var document: JSONValue { ["attempts": .array(ended.map(\.document)), "omitted": JSONValue(omitted)] }
 

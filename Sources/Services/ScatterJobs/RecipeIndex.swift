@@ -9,6 +9,7 @@ public struct CachedJob: Equatable, Sendable {
     let run: Int
     let hasEnded: Bool
     let runnableCount: Int
+    let hasPlainVariables: Bool
     /// A hash of the ``CacheRecipe`` without the workers' image.
     let recipe: Int
     /// Hashes of the context and of the last blob of keys; nil while the job has no keys.
@@ -23,6 +24,7 @@ public struct CachedJob: Equatable, Sendable {
         (key, uid, run) = (job.key, job.uid, job.run)
         hasEnded = job.state.isTerminal
         runnableCount = job.runnableCount
+        hasPlainVariables = job.spec.environment.hasPlainValues
         self.recipe = recipe
         context = job.cacheKeys.last?.context.hashValue
         lastKeys = job.cacheKeys.last?.blob.digest.hashValue

@@ -27,7 +27,8 @@ extension RetryChanges {
     private var variableViolation: String? {
         let invalid: [String] = environment.filter { name, value in
             !(1...1_024).contains(name.utf8.count) || name.utf8.contains(UInt8(ascii: "="))
-                || (name + value).utf8.contains(0) || value.utf8.count > PodLimits.textBytes
+                || name.utf8.contains(0) || value.utf8.contains(0) && !SealedVariable.isSealed(value)
+                || value.utf8.count > PodLimits.textBytes
         }.keys.sorted()
         return invalid.first.map { "the variable \($0.clipped(80).debugDescription) has an invalid name or value" }
     }

@@ -81,8 +81,11 @@ struct CacheRecipe: Hashable {
 
     /// Names the options in which two recipes differ, without revealing their values.
     func differences(from other: CacheRecipe) -> [String] {
-        let variables: [String] = Set(spec.environment.keys).union(other.spec.environment.keys)
-            .filter { spec.environment[$0] != other.spec.environment[$0] }.sorted()
+        let variables: [String] = Set(spec.environment.keys).union(other.spec.environment.keys).filter { name in
+            guard let own = spec.environment[name], let theirs = other.spec.environment[name] else { return true }
+            // A sealed value cannot be compared with one from before sealing.
+            return own != theirs && SealedVariable.isSealed(own) == SealedVariable.isSealed(theirs)
+        }.sorted()
         func differs<Value: Equatable>(_ part: (ScatterGatherSpec) -> Value) -> Bool { part(spec) != part(other.spec) }
         let options: [(name: String, differs: Bool)] = [
             ("the setup", differs(\.setup)), ("--cache-setup", differs(\.cacheSetup)), ("--strict", differs(\.strict)),
@@ -101,6 +104,7 @@ struct CacheRecipe: Hashable {
         ]
         let named: [String] = variables.map { "the variable \($0)" } + options.filter(\.differs).map(\.name)
         guard named.isEmpty, self != other else { return named }
+        if spec.environment != other.spec.environment { return ["a variable"] }
         return [spec == other.spec ? "the template, or a Secret or ConfigMap in it" : "an option"]
     }
 }

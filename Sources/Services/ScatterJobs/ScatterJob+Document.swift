@@ -1,5 +1,5 @@
 // The JSON document of a job, as `gather show` prints it. It reveals no input, results or environment values, because the
-// permission `read` is enough to see it.
+// permission `read` is enough to see it. For standard error, see ``ScatterJob/withoutStandardError``.
 import Model
 import Scheduling
 import Wire

@@ -89,6 +89,8 @@ public struct ScatterJob: TaggedRecord, Sendable {
     public var history: AttemptHistory = .absent
     public internal(set) var checkpoints: JobCheckpoints = .absent
     public internal(set) var steering: JobSteering = .absent
+    /// Only in the command that creates the job: the keys of older jobs that have its variables in plain text.
+    public var plainPeers: [UInt64] = []
 
     // The shard sets and the output size, which are derived from `results`.
     public private(set) var done = ShardSet()
@@ -146,6 +148,7 @@ public struct ScatterJob: TaggedRecord, Sendable {
         field(150, &history)
         field(151, &checkpoints)
         field(152, &steering)
+        field(170, &plainPeers)
     }
 
     public var state: GatherState { end.state }

@@ -221,6 +221,9 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         case .pin: FeatureLevel.workerImages
         case .update: FeatureLevel.jobUpdates
         case .checkpoint: FeatureLevel.checkpoints
+        case .create(let job) where job.spec.environment.hasSealedValues || !job.plainPeers.isEmpty:
+            FeatureLevel.sealedVariables
+        case .retry(let retry) where retry.changes.environment.hasSealedValues: FeatureLevel.sealedVariables
         case .create(let job) where job.spec.checkpoint != nil || job.checkpoints != .absent || job.steering != .absent:
             FeatureLevel.checkpoints
         case .commit(let commit) where commit.batches.contains { !$0.shortened.isEmpty }: FeatureLevel.checkpoints

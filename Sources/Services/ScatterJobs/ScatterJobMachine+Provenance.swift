@@ -6,25 +6,37 @@ import Scheduling
 extension ScatterJob {
     /// The warnings that this job passes to a job that has it as a source.
     /// - Parameter id: the job's id when the other job was submitted.
-    fileprivate func warningsForSuccessor(as id: String) -> [StageWarning] {
-        let plain: [String] = (provenance == nil ? chain.warnings : chain.notes) + status.warnings + checkpointWarnings
-        var own: [StageWarning] = plain.map { StageWarning($0) } + (provenance?.notes.warnings ?? [])
+    fileprivate func warnings(for successor: ScatterJob, as id: String) -> [StageWarning] {
+        let shown: ScatterJob = shown(in: successor)
+        var own: [StageWarning] = (provenance == nil ? chain.warnings : chain.notes).map { StageWarning($0) }
+        own += zip(shown.status.warnings, status.warnings).map { StageWarning($0, labelled: $1) }
+        own += checkpointWarnings.map { StageWarning($0) } + (provenance?.notes.warnings ?? [])
         if state == .partial {
             let partial: String = "only a partial result, from \(done.count) of \(shardCount) shards"
-            own.insert(describeFirstFailure(after: partial, separator: "; "), at: 0)
+            own.insert(describeFirstFailure(for: successor, after: partial, separator: "; "), at: 0)
         }
-        return (provenance?.inherited ?? []) + own.map { $0.stored(prefix: "gather \(id): ") }
+        return (shown.provenance?.inherited ?? []) + own.map { $0.stored(prefix: "gather \(id): ") }
     }
 
     fileprivate var firstFailure: GatherFailure? { end.failure ?? failures.first ?? end.unfinished.first }
 
-    fileprivate func describeFirstFailure(after text: String, separator: String = ": ") -> StageWarning {
-        guard let failure = firstFailure else { return StageWarning(text) }
-        let error: String = failure.error.clipped(GatherFailure.errorBytes / 3)
-        guard let shard = failure.shard else { return StageWarning(text + separator + error) }
-        return StageWarning(about: ShardLabel(shard, label(ofFailed: shard).clipped(100))) {
-            "\(text)\(separator)\($0): \(error)"
+    /// This job as far as the public texts of a later stage may describe it.
+    private func shown(in successor: ScatterJob) -> ScatterJob {
+        successor.createdAtLevel >= FeatureLevel.unquotedSources ? withoutStandardError : self
+    }
+
+    fileprivate func describeFirstFailure(for successor: ScatterJob, after text: String, separator: String = ": ")
+        -> StageWarning
+    {
+        guard let whole = firstFailure, let shown = shown(in: successor).firstFailure else { return StageWarning(text) }
+        func describe(_ failure: GatherFailure, withLabel: Bool) -> String {
+            let shard: ShardLabel? = failure.shard.map {
+                ShardLabel($0, withLabel ? label(ofFailed: $0).clipped(100) : "")
+            }
+            return text + separator + (shard.map { $0.name + ": " } ?? "")
+                + failure.error.clipped(GatherFailure.errorBytes / 3)
         }
+        return StageWarning(describe(shown, withLabel: false), labelled: describe(whole, withLabel: true))
     }
 
     /// Whether the job has failed without starting, which only its sources can cause.
@@ -70,7 +82,7 @@ extension ScatterJobMachine {
             // After a retry, the job keeps the warnings that belong to the data that it has already taken.
             guard let source = self.job(withKey: named.key), source.run == named.run else { continue }
             inherited.removeAll { $0.source == named.key }
-            for var warning in source.warningsForSuccessor(as: named.id) {
+            for var warning in source.warnings(for: job, as: named.id) {
                 warning.source = named.key
                 let text: String = warning.text(withLabel: true)
                 if !inherited.contains(where: { $0.text(withLabel: true) == text }) { inherited.append(warning) }
@@ -150,11 +162,11 @@ extension ScatterJobMachine {
         case let source? where source.isBlocked:
             message = StageWarning(subject + "could not start, and has not been retried since")
         case let source? where source.state == .failed:
-            message = source.describeFirstFailure(after: subject + "has failed")
+            message = source.describeFirstFailure(for: job, after: subject + "has failed")
         case let source? where source.state == .cancelled: message = StageWarning(subject + "was cancelled")
         case let source?
         where source.state == .partial && source.isMendable && origin.isStrict:
-            message = source.describeFirstFailure(after: subject + "has only a partial result")
+            message = source.describeFirstFailure(for: job, after: subject + "has only a partial result")
             hint = "a strict job refuses that; " + hint
         default:
             guard path.count > 1 else { return plain }

@@ -212,6 +212,7 @@ public struct ScatterJobMachine: Sendable {
         (job.uid, job.startedAt, job.fedAt) = (index, now, now)
         job.chain = newChain(of: definition, level: level)
         job.derive()
+        sealPlainPeers(of: definition)
         table.insert(job)
         defer { supersedeAllIfWaiting(id) }
         defer { reviewChain(from: id, now: now) }

@@ -193,6 +193,14 @@ public enum AccessTable {
         }.first { $0 != .allowed }
     }
 
+    /// Whether the client may read the results of a job that has, or had, this id and owner.
+    static func mayReadResults(_ authority: Authority, _ id: String, owner: String?, _ facts: some AccessFacts) -> Bool
+    {
+        let claims: [Claim] = claims(of: authority, facts) ?? []
+        return claims.contains { $0.covers(.gather(id, reports: true)) }
+            || claims.contains(.jobs) && owner.map { authority.owns(jobsOf: $0, facts) } == true
+    }
+
     static let invalidCredential = CoterieError(
         .notAllowed, "this credential is not valid: it was revoked, or ended long ago",
         hint: "ask for a new one, made with: coterie credential create")

@@ -121,7 +121,7 @@ struct CommandRouter: Sendable {
         }
         reads.cancel { reader in
             switch reader {
-            case .query(let id, _): matches(.request(id))
+            case .query(let id, _, _): matches(.request(id))
             case .local(let id): matches(.local(id))
             // A read for a permission check is not cancelled. ``HeldRequests`` forgets the request, and the result of
             // the read is ignored.

@@ -9,7 +9,7 @@ import Wire
 struct LinearizableReads: Sendable {
     /// The party at this node that reads.
     enum Reader: Hashable, Sendable {
-        case query(RequestID, Query)
+        case query(RequestID, Query, viewer: Authority)
         /// A query of the queue protocol. The driver reads the state itself after `localReadReady`.
         case local(UInt64)
         /// A request whose permission check waits for this read, identified by its number in ``HeldRequests``.

@@ -8,6 +8,7 @@ extension ProblemList {
         var filter = JobFilter()
         filter.states = [.running, .failed]
         let jobs: [ScatterJob] = state.scatter.jobs(matching: filter, now: time.log).compactMap { state.scatter[$0.id] }
+            .map { showsStandardError($0) ? $0 : $0.withoutStandardError }
         // Find the jobs that may be waiting: those that run no shard, or whose root reports that it waits. A job with
         // running shards is not listed merely because some of its leaf pods cannot be placed.
         let stalled: [ScatterJob] = jobs.filter {

@@ -39,6 +39,7 @@ struct ProblemList {
     var silent: Set<NodeID> = []
     var workerProblems: [Problem] = []
     var tunnels: [TunnelFault] = []
+    var showsStandardError: (ScatterJob) -> Bool = { _ in true }
 
     /// `{"total","items":[…],"notices":{"total","items":[…]}}`. Notices are counted separately, because monitoring
     /// programs raise alerts on the outer `total`.
@@ -78,7 +79,8 @@ extension NodeCore {
         let time = ProblemList.Time(wall: wallClock, log: presentLogTime, queue: queueTime)
         let list = ProblemList(
             state: state, nodes: nodeFaults(time), time: time, census: leafCensus, stores: stores, flows: flows,
-            shippers: shippers, silent: Set(silentNodes.keys), workerProblems: workerProblems(time), tunnels: tunnels)
+            shippers: shippers, silent: Set(silentNodes.keys), workerProblems: workerProblems(time), tunnels: tunnels,
+            showsStandardError: { showsStandardError(ofJob: $0.id, owner: $0.owner, to: authority) })
         return .success(list.document { AccessTable.verdict(on: .query($0), by: authority, state) == .allowed })
     }
 }

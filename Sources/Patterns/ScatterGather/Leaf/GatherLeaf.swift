@@ -229,6 +229,7 @@ public final class GatherLeaf: SuppliedContainer {
     private func readJob() {
         prepare { [self] handle throws(CoterieError) in
             var job: ScatterJob = try await handle.outline()
+            if let error = job.unopenedVariableError { throw error }
             job.spec.preferLoginVariables()
             job.spec.limitThreads()
             takeUpdate(from: job)

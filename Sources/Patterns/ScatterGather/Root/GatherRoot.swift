@@ -71,6 +71,10 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
         try await handle.refresh()
         try handle.checkOpen()
         handle.follow()
+        if let error = handle.job.unopenedVariableError {
+            try await handle.send(.finish(epoch: epoch, JobEnd(.failed, because: "\(error)")))
+            return
+        }
         let sources: SourceFeed = SourceFeed(handle, epoch: epoch, scratch: scratch) { [transport] in
             transport.backend(for: handle.id)
         }

@@ -86,6 +86,7 @@ export function gatherDetails(name, timeline) {
           gather.cacheDifference && ['not reused', gather.cacheDifference]].filter(Boolean).map(([term, text]) => [h('dt', null, term), h('dd', null, text)])),
         [...gather.waiting ?? [], ...gather.sourceWarnings ?? [], ...gather.checkpointWarnings ?? []].map(reason => h('p', { class: 'watch' }, reason)),
         gather.failures.map(failure => [h('p', { class: 'bad' }, [[failure.shard != null && nameOf(failure.shard), failure.node && `on ${failure.node}`].filter(Boolean).join(' '), failure.error].filter(Boolean).join(': ')), failure.stderr && h('pre', null, failure.stderr)]),
+        gather.stderrWithheld && h('p', { class: 'faint' }, 'Standard error is only for the job’s owner, and for the permission pods.'),
       ];
     });
   };

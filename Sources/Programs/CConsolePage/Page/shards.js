@@ -32,7 +32,7 @@ export function jobActivity(name, only) {
       usageLine(usage.shards.find(pod => pod.shard === shard && pod.node === node)), stderr]);
     const more = only == null ? answer.total - rows.length : 0;
     if (redraw(running, [rows, answer.error, more], () => (rows.length > 0 || answer.error) && [
-      h('h3', null, only == null ? 'Running shards, and the end of their standard error' : 'Now'), answer.error && h('p', { class: 'watch' }, answer.error),
+      h('h3', null, only != null ? 'Now' : answer.stderrWithheld ? 'Running shards' : 'Running shards, and the end of their standard error'), answer.error && h('p', { class: 'watch' }, answer.error),
       rows.map(([title, figures, stderr]) => [h('p', null, title, h('br'), h('span', { class: 'faint' }, figures)), stderr ? h('pre', null, stderr) : null]),
       more > 0 && h('p', { class: 'faint' }, `and ${count(more)} that began later: use gather logs`),
     ])) for (const text of running.querySelectorAll('pre')) text.scrollTop = text.scrollHeight;
