@@ -166,7 +166,8 @@ struct ReplicatedState: Sendable {
             result = .scheduling(
                 scatter.apply(onBehalfOf: scheduling, now: milliseconds)
                     ?? self.scheduling.apply(
-                        scheduling, index: index, now: milliseconds, level: level, wallTime: queues.wallTime))
+                        scheduling, index: index, now: milliseconds, level: level, wallTime: queues.wallTime,
+                        isFromGuest: command.isFromGuest))
         case .scatter(let command):
             let isTaken = scheduling.gather(command.id) != nil
             do {

@@ -62,11 +62,13 @@ extension NodeCore {
 
     /// Decides again on a stream that has waited for its pod, which may have appeared or been replaced since.
     public func refusalOfWaiting(_ request: AccessRequest, by authority: Authority) -> CoterieError? {
-        if case .refused(let error)? = SharedJobAccess.verdict(on: request, by: authority, state) { error } else { nil }
+        if case .refused(let error)? = SharedJobAccess.verdict(on: request, by: authority, state) { return error }
+        return refusal(ofGuest: authority, request)
     }
 
     private mutating func judge(_ request: AccessRequest, by authority: Authority, from: AuditSource) -> Verdict {
-        let verdict = AccessTable.verdict(on: request, by: authority, state)
+        var verdict: Verdict = AccessTable.verdict(on: request, by: authority, state)
+        if case .allowed = verdict, let error = refusal(ofGuest: authority, request) { verdict = .refused(error) }
         for var fact in AuditFact.all(request, by: authority, verdict) {
             fact.account = SharedJobAccess.account(in: request, state)
             effects.append(.audit(fact, from))
@@ -89,7 +91,8 @@ extension NodeCore {
                 startRead(.query(id, query, viewer: authority))
             }
         case (.allowed, _, .command(let command)) where withholds(command, from: authority, origin: .request(id)): break
-        case (.allowed, _, .command(let command)): carryOut(.command(state.attributing(command, to: authority)), id)
+        case (.allowed, _, .command(let command)):
+            carryOut(.command(markingGuest(state.attributing(command, to: authority), from: authority)), id)
         case (.allowed, _, _): carryOut(request, id)
         case (.unknownJob, .query(let query), .query): hold(.query(id, query, authority))
         case (.unknownJob, _, _): hold(.client(id, request, authority))
@@ -182,7 +185,7 @@ extension NodeCore {
         _ command: ClientCommand, origin: CommandOrigin, _ authority: Authority, from: AuditSource
     ) {
         switch judge(.command(command.command), by: authority, from: from) {
-        case .allowed: submit(state.attributing(command, to: authority), origin: origin)
+        case .allowed: submit(markingGuest(state.attributing(command, to: authority), from: authority), origin: origin)
         case .refused(let error): answer(origin, .failure(error))
         // The job does not exist. An earlier attempt of this same command may have deleted it, with the answer lost, so
         // return that earlier reply if there is one. Do not submit the command: by the time it is applied, a new job

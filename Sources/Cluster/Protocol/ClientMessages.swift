@@ -68,9 +68,13 @@ public struct ClientCommand: Sendable {
     /// otherwise 0. All commands of a session with the same ``firstOutstanding`` must have the same hash, so that a
     /// reused key is detected. The log stores it from feature level 3 on.
     public var fingerprint: UInt64 = 0
+    /// Set by the node that receives a command about pods from a client that is not the cluster's owner.
+    public var isFromGuest: Bool = false
 
     /// Marks that a fingerprint follows. The tag is encoded where the command's kind would otherwise be.
     private static let fingerprintTag: UInt8 = 128
+    /// Stands for ``isFromGuest``, after the fingerprint.
+    private static let guestTag: UInt8 = 129
 
     public init(
         session: SessionID, sequence: UInt64, firstOutstanding: UInt64, wait: TimeSpan? = nil, command: StateCommand
@@ -203,6 +207,7 @@ extension ClientCommand {
             writer.u8(ClientCommand.fingerprintTag)
             writer.u64(fingerprint)
         }
+        if isFromGuest { writer.u8(ClientCommand.guestTag) }
         command.encode(into: &writer)
     }
 
@@ -213,6 +218,7 @@ extension ClientCommand {
         wait = try reader.optional { (r: inout ByteReader) throws(WireError) in TimeSpan(nanoseconds: try r.i64()) }
         var kind: UInt8 = try reader.u8()
         if kind == ClientCommand.fingerprintTag { (fingerprint, kind) = (try reader.u64(), try reader.u8()) }
+        if kind == ClientCommand.guestTag { (isFromGuest, kind) = (true, try reader.u8()) }
         command = try StateCommand(kind: kind, decoding: &reader)
     }
 }

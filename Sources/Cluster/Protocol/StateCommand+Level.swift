@@ -64,7 +64,11 @@ extension StateCommand {
 }
 
 extension ClientCommand {
-    public var neededLevel: Int { max(command.neededLevel, fingerprint == 0 ? 0 : FeatureLevel.fingerprints) }
+    public var neededLevel: Int {
+        max(
+            command.neededLevel, fingerprint == 0 ? 0 : FeatureLevel.fingerprints,
+            isFromGuest ? FeatureLevel.guestWork : 0)
+    }
 }
 
 // MARK: - Codec

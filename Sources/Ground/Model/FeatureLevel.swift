@@ -158,4 +158,6 @@ public enum FeatureLevel {
     public static let sealedVariables: Int = 8
     /// What a job's public document says about its sources quotes none of their standard error.
     public static let unquotedSources: Int = 8
+    /// Pods and workloads record whether a client without `admin` has decided what they run.
+    public static let guestWork: Int = 8
 }

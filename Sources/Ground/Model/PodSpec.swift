@@ -156,6 +156,8 @@ public struct PodSpec: Hashable, Sendable {
     /// Name of an annotation that lets a container in the host's network accept connections on the pod's localhost, by
     /// giving it listening sockets there: `coterie.internal/listen: "CONTAINER=6379[,CONTAINER=PORT…]"`.
     public static let listenAnnotation = "coterie.internal/listen"
+    /// A node sets this on the leaves of a job that a guest's pod submits.
+    public static let guestAnnotation: String = "coterie.internal/guest"
 }
 
 extension String {

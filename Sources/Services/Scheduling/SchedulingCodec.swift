@@ -461,6 +461,8 @@ extension SchedulingMachine {
     private static let versionWithUnsentLogs: UInt8 = 10
     /// This version is written only if a workload has recorded a change. The histories come after the marks.
     private static let versionWithHistories: UInt8 = 11
+    /// This version is written only if a pod or workload is a guest's. Those marks come after the histories.
+    private static let versionWithGuests: UInt8 = 12
 
     public func encode(into writer: inout ByteWriter) {
         // Write the lowest version that can hold the state, so that earlier builds can read the snapshot whenever
@@ -477,6 +479,7 @@ extension SchedulingMachine {
         if volumeClaims.awaited != nil { version = SchedulingMachine.versionWithAwaitedNodes }
         if hasUnsentLogs || !marks.isEmpty { version = SchedulingMachine.versionWithUnsentLogs }
         if hasHistories { version = SchedulingMachine.versionWithHistories }
+        if hasGuestWork { version = SchedulingMachine.versionWithGuests }
         writer.u8(version)
         writer.varint(lastUID)
         let pods = pods
@@ -508,13 +511,14 @@ extension SchedulingMachine {
         encodeUnsentLogs(into: &writer)
         encodeMarks(into: &writer)
         if version >= SchedulingMachine.versionWithHistories { encodeHistories(into: &writer) }
+        if version >= SchedulingMachine.versionWithGuests { encodeGuestWork(into: &writer) }
     }
 
     public init(decoding reader: inout ByteReader) throws(WireError) {
         self.init()
         let start = reader.position
         let version = try reader.u8()
-        guard (1...SchedulingMachine.versionWithHistories).contains(version) else {
+        guard (1...SchedulingMachine.versionWithGuests).contains(version) else {
             throw .invalid(at: start, what: "version of scheduling")
         }
         lastUID = try reader.varint()
@@ -573,5 +577,6 @@ extension SchedulingMachine {
         try decodeUnsentLogs(from: &reader)
         try decodeMarks(from: &reader)
         if version >= SchedulingMachine.versionWithHistories { try decodeHistories(from: &reader) }
+        if version >= SchedulingMachine.versionWithGuests { try decodeGuestWork(from: &reader) }
     }
 }

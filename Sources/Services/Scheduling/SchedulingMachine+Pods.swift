@@ -96,8 +96,9 @@ extension SchedulingMachine {
     mutating func insert(_ new: [(spec: PodSpec, bytes: Int)], _ owner: PodOwner?, index: UInt64, now: UInt64) {
         for (spec, bytes) in new {
             let uid = nextUID(index)
-            podTable[spec.name] = Stored(
-                record: PodRecord(spec: spec, uid: uid, owner: owner, createdMilliseconds: now), bytes: bytes)
+            var record: PodRecord = PodRecord(spec: spec, uid: uid, owner: owner, createdMilliseconds: now)
+            record.isGuests = workload(of: record)?.isGuests ?? false
+            podTable[spec.name] = Stored(record: record, bytes: bytes)
             reindex(from: nil, to: pod(named: spec.name))
             specBytes += bytes
             changed.insert(spec.name)

@@ -143,6 +143,7 @@ extension SchedulingMachine {
             return .refused(.busy, "\(SchedulingLimits.workloads) workloads are the most there may be", hint: nil)
         }
         var record = WorkloadRecord(definition)
+        record.isGuests = workloadTable[parent]?.isGuests ?? false
         if case .schedule = definition.rules { record.lastStart = definition.seconds / 60 }
         guard case .job = definition.rules else { return keep(record, index: index, now: now) }
         var job = JobProgress(started: now, parent: parent)

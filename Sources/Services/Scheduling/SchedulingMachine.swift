@@ -129,11 +129,14 @@ public struct SchedulingMachine: Sendable {
     /// `level` is the feature level of the cluster, which selects the rules. None of them ever decreases.
     /// `wallTime` is the log's wall clock, in milliseconds since 1970.
     public mutating func apply(
-        _ command: SchedulingCommand, index: UInt64, now: UInt64, level: Int = .max, wallTime: UInt64 = 0
+        _ command: SchedulingCommand, index: UInt64, now: UInt64, level: Int = .max, wallTime: UInt64 = 0,
+        isFromGuest: Bool = false
     ) -> SchedulingResult {
         changeMark.advance()
         let changeable = level >= FeatureLevel.rolloutVerdicts ? workloads(changeableBy: command) : []
+        let earlierUID: UInt64 = lastUID
         let result: SchedulingResult = carryOut(command, index: index, now: now, level: level)
+        if result.error == nil { attribute(command, toGuest: isFromGuest, changeable: changeable, lastUID: earlierUID) }
         for (name, before) in changeable { recordChange(of: name, from: before, by: command, wallTime: wallTime) }
         restoreLostPods(index: index, now: now)
         return result

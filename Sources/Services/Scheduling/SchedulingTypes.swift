@@ -65,6 +65,8 @@ public struct PodRecord: Hashable, Sendable {
     public var address: CIDR?
     /// The log index of an in-place update that the pod's node has not confirmed yet: see `InPlaceUpdates.swift`.
     public var pendingUpdate: UInt64?
+    /// See `GuestWork.swift`. For the pods that the leader makes for a scatter job, the job decides instead.
+    public internal(set) var isGuests: Bool = false
 
     public init(
         spec: PodSpec, uid: UInt64, generation: UInt64 = 1, node: NodeID? = nil, status: PodStatus = PodStatus(),

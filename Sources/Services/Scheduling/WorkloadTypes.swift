@@ -126,6 +126,8 @@ public struct WorkloadRecord: Hashable, Sendable {
     public internal(set) var lastStart: UInt64 = 0
     public internal(set) var unsentLogs: UnsentLogs?
     public internal(set) var history: WorkloadHistory = WorkloadHistory()
+    /// Whether its new pods are a guest's: see `GuestWork.swift`.
+    var isGuests: Bool = false
 
     init(_ definition: WorkloadDefinition) { self.definition = definition }
 
@@ -185,6 +187,7 @@ public struct WorkloadRecord: Hashable, Sendable {
         guard pod.node != nil, !pod.shouldStop, !pod.leaving, !pod.status.phase.isTerminal, !pod.waitsForNode else {
             return nil
         }
+        guard pod.isGuests == isGuests else { return nil }
         let wanted: PodSpec?
         switch definition.rules {
         case .rolling, .ordered:

@@ -51,11 +51,10 @@ extension ReplicatedState {
     /// False for a pod, a workload, and a credential that is no longer valid.
     func canLogIn(asJobOwner owner: String) -> Bool { owner.isEmpty || claims(ofJobOwner: owner) != nil }
 
-    private func claims(ofJobOwner owner: String) -> [Claim]? {
-        guard let id = CredentialID(text: owner.suffix(16)), Authority.credential(id).jobOwner == owner else {
-            return nil
-        }
-        return claims(of: id)
+    private func claims(ofJobOwner owner: String) -> [Claim]? { credential(ofJobOwner: owner).flatMap(claims(of:)) }
+
+    func credential(ofJobOwner owner: String) -> CredentialID? {
+        CredentialID(text: owner.suffix(16)).flatMap { Authority.credential($0).jobOwner == owner ? $0 : nil }
     }
 
     /// Turns the acknowledgement of somebody else's result into a skim, because its owner has still not seen it.
