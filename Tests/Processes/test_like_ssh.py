@@ -212,7 +212,8 @@ def test_a_changed_login_reaches_neither_earlier_cache_keys_nor_only_some_hosts(
 def test_nobody_else_gains_from_the_setting(programs):
     with machines(programs, "lab1", "lab2") as (desk, host, other):
         host.run("install -d -o ada /home/nodes", "root")
-        data = desk.json("echo export TOKEN=hunter2 >.bashrc; coterie up --detach --hosts lab1 --cores 4 --data /home/nodes --like-ssh")
+        data = desk.json("echo export TOKEN=hunter2 >.bashrc; coterie up --detach --hosts lab1 --cores 4 --data /home/nodes --like-ssh"
+                         " --shared-dir /home/nodes --shared-dir /home/ada")
         data = data["hosts"][0]["data"] + "/data"
         desk.run(job("echo $TOKEN >kept; pwd >~/place; sleep 600", "--detach --name own"))
         place = until("its shard runs", lambda: desk.attempt("cat place").stdout.strip())
@@ -228,7 +229,7 @@ def test_nobody_else_gains_from_the_setting(programs):
             assert desk.run(guest + job(look, template(leaf=marks) + " --here" * ("account" in rights))) == "x\n"
         assert desk.run(job(look, template(volumes=[{"name": "v", "emptyDir": {}}]))) == "x\n"
         desk.run("coterie token login --role admin", says=["equals a shell"])
-        desk.run("coterie token login --role runner", says=["Only ~/.ssh and Coterie's own keys are hidden"])
+        desk.run("coterie token login --role runner", says=["only the system's folders"])
 
         token = desk.run("coterie token join", says=["does not run the owner's jobs"]).strip()
         other.run(f"setsid coterie join --batch --name joined {token} &>/tmp/joined.log &")

@@ -106,17 +106,17 @@ def test_only_the_owners_jobs_get_the_owners_programs_and_ssh_keys(new_cluster):
             return client
 
         runner, admin = login("runner"), login("admin")
-        assert runner.run(*look) == owner.run(*look) == "secret\n", "a node that `up --hosts` has not made"
+        assert (runner.run(*look), owner.run(*look)) == ("", "secret\n"), "a node that `up --hosts` has not made"
         # `up --hosts` marks the directory before the node starts. A running node would tell the cluster of the mark only at its next tick.
         cluster.kill(cluster.names, signal.SIGTERM)
         (cluster.directory / "made-by-up").touch()
         cluster.start(cluster.names)
         cluster.await_agreement()
         assert admin.run(*look) == owner.run(*look) == "own\nsecret\n"
-        assert runner.run(*look, "--merge", "cat; ls -A /home/.ssh") == ""
+        assert runner.run(*look, "--merge", "cat; ! ls -A /home/.ssh") == ""
         said = {role: owner.attempt("token", "login", "--role", role).stderr for role in ("reader", "runner", "operator")}
-        assert "as the user alice" in said["runner"] and "Only ~/.ssh and Coterie's own keys are hidden" in said["runner"]
-        assert "can also read ~/.ssh" in said["operator"] and "alice" not in said["reader"]
+        assert "as the user alice" in said["runner"] and "only the system's folders" in said["runner"]
+        assert "only the system's folders" in said["operator"] and "alice" not in said["reader"]
 
 
 def test_a_leaf_starts_from_the_static_program_and_waiting_shards_get_leaves(new_cluster):

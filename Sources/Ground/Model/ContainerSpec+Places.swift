@@ -14,4 +14,6 @@ extension ContainerSpec {
     public static let nicenessVariable: String = "COTERIE_COMMAND_NICENESS"
     /// The same for their soft resource limits, in a plain job.
     public static let limitsVariable: String = "COTERIE_COMMAND_LIMITS"
+    /// Set in a root or leaf that sees only some of its host's folders. The value is the advice for a missing file.
+    public static let viewAdviceVariable: String = "COTERIE_VIEW_ADVICE"
 }

@@ -143,6 +143,7 @@ final class CommandProcess {
         "PATH": environmentVariable("PATH") ?? "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
         "HOME": environmentVariable("HOME"),
         "LANG": environmentVariable("LANG") ?? (PlainContainer.isCurrent ? nil : "C.UTF-8"),
+        ContainerSpec.viewAdviceVariable: FailureAdvice.viewAdvice,
     ].compactMapValues { $0 }.merging(ofLogin + ofTemplate) { $1 }
 
     private static let niceness: Int32 = environmentVariable(ContainerSpec.nicenessVariable).flatMap { Int32($0) } ?? 0

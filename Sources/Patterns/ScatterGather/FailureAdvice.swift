@@ -1,5 +1,6 @@
 // Remedies for a command that failed because its surroundings differ from a plain shell's. The leaf adds them to the command's
 // standard error, so every client shows them. They never change an outcome.
+import Client
 import Model
 import ScatterCore
 
@@ -12,6 +13,7 @@ struct FailureAdvice {
     var returnedPaths: [String]?
 
     private static let listedPaths: Int = 8
+    static let viewAdvice: String? = environmentVariable(ContainerSpec.viewAdviceVariable)
 
     func lines(after standardError: [UInt8]) -> [String] {
         let said = String(decoding: standardError.suffix(GatherFailure.standardErrorBytes), as: UTF8.self)
@@ -25,6 +27,12 @@ struct FailureAdvice {
             let file: String = PlainContainer.isCurrent ? "$TMPDIR/out" : "/tmp/out"
             lines.append(
                 "standard output is a pipe; if the program must seek in it, use: PROGRAM > \(file) && cat \(file)")
+        }
+        if let advice = FailureAdvice.viewAdvice,
+            ["no such file", "not found", "cannot open", "can't cd", "does not exist"].contains(
+                where: said.lowercased().contains)
+        {
+            lines.append(advice)
         }
         if LoaderError.isReported(in: said) {
             lines.append(

@@ -5,6 +5,7 @@ import Client
 import EventLoop
 import Glibc
 import Model
+import NodeFiles
 import Transport
 import Wire
 
@@ -13,7 +14,7 @@ package struct HostedCluster: Sendable {
     private let data: String
 
     /// The directory that holds this user's nodes, or links to them.
-    package static var parent: String { "/var/tmp/coterie-\(geteuid())" }
+    package static var parent: String { AccountNodes.hostedParent }
 
     /// The clusters that have a node of this user on this host.
     private static var all: [HostedCluster] {

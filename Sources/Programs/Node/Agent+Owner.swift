@@ -55,11 +55,9 @@ extension Agent {
         if pod.hasLoginEnvironment, let hosted, let text = try? readFile(hosted + "/session-umask", limit: 16) {
             access.umask = UInt16(String(decoding: text, as: UTF8.self), radix: 8).map { String($0, radix: 8) }
         }
-        if hosted != nil, job != nil && !isOwners || pod.here == nil && core.hasLoginEnvironment {
-            // ssh takes the home directory from the user database, and other programs from HOME.
-            let listed: String? = getpwuid(geteuid()).map { String(cString: $0.pointee.pw_dir) }
-            access.hideKeys(in: [listed, environmentVariable("HOME")].compactMap { $0 })
-        }
+        access.isGuests = geteuid() != 0 && options.sandbox != .none && core.isGuests(pod: pod.name)
+        access.hidesKeys = hosted != nil && (job != nil && !isOwners || pod.here == nil && core.hasLoginEnvironment)
+        access.reachesLinkLocal = job.map(core.hasOnlyJobsPermission) != true
         return access
     }
 

@@ -10,7 +10,8 @@ import Transport
 package struct SharingFlags: ParsableArguments {
     @Option(
         help: ArgumentHelp(
-            "A shared directory in which jobs may run with --here; may be repeated.", valueName: "directory"),
+            "A directory in which jobs may run with --here, and which a node without root shows to other people's work; may be repeated.",
+            valueName: "directory"),
         completion: .directory)
     var sharedDir: [String] = []
     @Option(

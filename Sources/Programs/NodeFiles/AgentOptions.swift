@@ -1,6 +1,7 @@
 // Settings of `coterie agent`, combined from flags, environment and configuration file.
 import CentralLogs
 import Client
+import Glibc
 import Model
 import NodeCore
 import Pods
@@ -157,7 +158,11 @@ extension PodRuntimeOptions {
             podsDirectory: directory.podsPath, imageDirectory: directory.imagesPath,
             initPath: options.programs.initProcess, supplied: options.programs.coterie, sandbox: options.sandbox,
             nodeName: options.name, nodeAddress: address.hostText,
-            maskedPaths: PodSecrets.secrets(options, directory.path) + [SavedLogin.directory])
+            maskedPaths: PodSecrets.secrets(options, directory.path) + [DefaultPaths.stateDirectory])
+        findNodes = { [own = directory.path] in AccountNodes.directories(beside: own) }
+        // ssh takes the home directory from the user database, and other programs from HOME.
+        homes = [getpwuid(geteuid()).map { String(cString: $0.pointee.pw_dir) }, environmentVariable("HOME")].compactMap
+        { $0 }
         volumesDirectory = directory.volumesPath
         suppliedToImages = options.programs.staticCoterie
         outlivesAgent = options.podsOnExit == .keep

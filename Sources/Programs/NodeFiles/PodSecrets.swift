@@ -7,26 +7,10 @@ import Model
 
 package enum PodSecrets {
     /// Paths that no pod of this node may see: the node's data, the data of other nodes next to it, and the file from
-    /// which its key was copied. A directory created by `coterie up` (with `cluster.json`) is hidden as a whole,
-    /// because further nodes may start there later.
+    /// which its key was copied.
     static func secrets(_ options: AgentOptions, _ directory: String) -> [String] {
-        var paths = [directory]
-        if let file = options.keyFile { paths.append(file) }
-        guard let own = realPath(directory), let slash = own.lastIndex(of: "/"), slash != own.startIndex
-        else { return paths }
-        let parent = String(own[..<slash])
-        if access(parent + "/cluster.json", F_OK) == 0 && access(parent + "/cluster.key", F_OK) == 0 {
-            return paths + [parent]
-        }
-        // Look at a limited number of entries, because the data directory may lie in a directory with any number of
-        // files.
-        for file in listDirectory(parent, limit: 4_096) ?? [] {
-            let path = parent + "/" + file.name
-            if path != own, access(path + "/keys/cluster.key", F_OK) == 0 {
-                paths.append(path)
-            }
-        }
-        return paths
+        [directory] + [options.keyFile].compactMap { $0 }
+            + (realPath(directory).map { AccountNodes.hidden(in: AccountNodes.parent($0)) } ?? [])
     }
 
     /// Whether the process at the other end of a Unix socket is, or may be, in a pod. Always false if the agent is

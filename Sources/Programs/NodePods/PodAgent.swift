@@ -103,6 +103,7 @@ package final class PodAgent {
         jobs = JobDrains(loop: loop)
         listeners = ServiceProxy(loop: loop, options: options, directory: directory, address: address, keys: keys)
         images = ImageController(loop: loop, directory: directory, program: options.programs.coterie)
+        if geteuid() != 0 { AccountNodes.register(directory.path) }
         self.options = PodRuntimeOptions(options, directory, address: address)
         do throws(CoterieError) {
             let runtime = try PodRuntime(loop: loop, options: self.options)

@@ -119,7 +119,8 @@ private final class LocalPod {
             podsDirectory: directory + "/pods", imageDirectory: HostConfiguration.dataDirectory + "/images",
             initPath: programs.initProcess,
             supplied: programs.coterie, sandbox: sandbox, nodeName: hostName(),
-            maskedPaths: [DefaultPaths.dataDirectory, HostConfiguration.dataDirectory, SavedLogin.directory])
+            maskedPaths: [DefaultPaths.dataDirectory, HostConfiguration.dataDirectory, DefaultPaths.stateDirectory])
+        options.findNodes = { AccountNodes.directories(beside: nil) }
         options.suppliedToImages = programs.staticCoterie
         runtime = try PodRuntime(loop: loop, options: options)
     }

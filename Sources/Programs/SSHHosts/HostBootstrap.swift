@@ -6,8 +6,9 @@
 //     node.json          the random token that identifies the cluster, and flags for the agent
 //     agent.yaml, agent.log, data/
 //
-// The directory is /var/tmp/coterie-UID/NAME. With `--data`, that path is a symbolic link to the real directory, so
-// that every later `up` finds the node.
+// The directory is /var/tmp/coterie-UID/NAME. With `--data DIR`, that path is a symbolic link to
+// DIR/coterie-UID/NAME@HOST, so that every later `up` finds the node. Pods do not see that parent, and so none of the
+// nodes that hosts with a shared home add to it later. Nodes that 0.7.0 has made stay in DIR/coterie-UID-NAME@HOST.
 import Glibc
 import Model
 import NodeFiles
@@ -80,7 +81,7 @@ struct HostBootstrap: Sendable {
         mine() { [ -d "$1" ] && [ -O "$1" ] && [ ! -L "$1" ]; };
         fail() {
             [ -z "$new" ] || rm -rf -- "$new";
-            [ -z "$made" ] || { rm -rf -- "$root"; [ -z "$link" ] || rm -f -- "$link"; rmdir "$usual" 2>/dev/null; };
+            [ -z "$made" ] || { rm -rf -- "$root"; [ -z "$link" ] || rm -f -- "$link"; rmdir "${root%/*}" "$usual" 2>/dev/null; };
             say fails "$@"; exit 1;
         };
         [ "$(uname -sm)" = "$wanted" ] || fail "it is $(uname -sm), and these programs are for $wanted";
@@ -89,7 +90,8 @@ struct HostBootstrap: Sendable {
             [ -d "$root" ] || fail "its directory $root is missing (mount that disk, or give the data up with: rm $usual/$name)";
         elif mine "$usual" && [ -e "$usual/$name" ]; then root=$usual/$name;
         elif [ -n "$known" ] && [ -e "$known" ]; then root=$known;
-        elif [ -n "$data" ]; then root=$data/coterie-$uid-$name@$(uname -n);
+        elif [ -n "$data" ]; then
+            root=$data/coterie-$uid-$name@$(uname -n); [ -e "$root" ] || root=$data/coterie-$uid/$name@$(uname -n);
         else root=$usual/$name; fi;
         if [ ! -e "$root" ]; then
             [ -n "$creates" ] || { say absent; exit 0; };
@@ -104,7 +106,9 @@ struct HostBootstrap: Sendable {
             done;
             mkdir -m 700 "$usual" 2>/dev/null;
             [ -n "$data" ] || mine "$usual" || fail "$usual cannot be made, or is not yours (choose a directory with --data)";
-            why=$({ mkdir -p "${root%/*}" && mkdir -m 700 "$root"; } 2>&1) || fail "$why (choose another directory with --data)";
+            why=$(mkdir -p -m 700 "${root%/*}" 2>&1) || fail "$why (choose another directory with --data)";
+            mine "${root%/*}" || fail "${root%/*} is not yours (choose another directory with --data)";
+            why=$(mkdir -m 700 "$root" 2>&1) || fail "$why (choose another directory with --data)";
             made=yes; touch "$root/made-by-up";
         fi;
         mine "$root" && [ -f "$root/made-by-up" ] || fail "$root was not made by your coterie up (choose another --name or --data)";

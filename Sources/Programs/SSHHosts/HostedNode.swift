@@ -193,9 +193,6 @@ struct HostedNode: Sendable {
             !$0.hasPrefix("COTERIE_") && !$0.hasPrefix("SSH_")
         }
         try writeFileDurably(environmentFile, Array(variables.joined(separator: "\0").utf8), mode: 0o600)
-        // Create the directory for saved logins before the agent starts, because the agent hides it from pods only if
-        // it exists. If the home directory is shared between hosts, `up` is about to store a login in it.
-        try? makeDirectory(SavedLogin.directory, mode: 0o700)
         let output: Int32 = try openLog()
         defer { close(output) }
         var options: ChildProcess.Options = .init(
@@ -261,6 +258,8 @@ struct HostedNode: Sendable {
             throw CoterieError(.failed, "cannot remove all of \(directory)")
         }
         if !link.isEmpty { unlink(link) }
-        rmdir(usualParent)
+        for parent in [usualParent, AccountNodes.parent(directory)] where AccountNodes.isHostedParent(parent) {
+            rmdir(parent)
+        }
     }
 }

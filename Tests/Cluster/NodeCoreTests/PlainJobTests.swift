@@ -59,8 +59,8 @@ import Testing
             LoginExposure(nodes: [("a", [.sharesAccount, .hosted]), ("b", other)], hasLoginEnvironment: false)
                 .warning(for: .runner, user: "ada") ?? ""
         }
-        #expect(warning(beside: []).hasSuffix("Only ~/.ssh and Coterie's own keys are hidden"))
-        #expect(warning(beside: .sharesAccount).contains("can also read ~/.ssh"))
+        #expect(warning(beside: []).contains("only the system's folders"))
+        #expect(warning(beside: .sharesAccount) == warning(beside: []))
         #expect(warning(beside: [.sharesAccount, .hosted, .unsandboxed]).hasSuffix("--sandbox none on b"))
     }
 }

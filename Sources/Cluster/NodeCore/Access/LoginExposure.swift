@@ -26,13 +26,9 @@ struct LoginExposure {
         if role == .admin, hasLoginEnvironment {
             return "\(runs) change the home directory of that user, so this login equals a shell on the hosts"
         }
-        let hidesKeys: Bool =
-            personal.allSatisfy { $0.isolation.contains(.hosted) }
-            && (role == .runner || role != .admin && hasLoginEnvironment)
-        return "\(runs) read every file that this user can, such as ~/.aws, ~/.netrc and the shell's history. "
-            + (hidesKeys
-                ? "Only ~/.ssh and Coterie's own keys are hidden"
-                : "This login can also read ~/.ssh. Only Coterie's own keys are hidden")
+        return role == .admin
+            ? "\(runs) read every file that this user can, such as ~/.ssh and ~/.aws. Only Coterie's own keys are hidden"
+            : "\(runs) read only the system's folders, such as /usr, /etc and /opt, and those that you name with --shared-dir"
     }
 }
 

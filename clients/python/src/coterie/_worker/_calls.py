@@ -65,6 +65,8 @@ def _describe(error: BaseException) -> bytes:
     text = "".join(traceback.format_exception(type(error), error, frames))
     if isinstance(error, OSError) and error.errno == errno.EXDEV and os.path.ismount(POD_FILES):
         text += "(the shipped files are in an overlay, where folders and files in /tmp cannot be renamed: pass copy_files=True)"
+    if isinstance(error, FileNotFoundError) and (advice := os.environ.get("COTERIE_VIEW_ADVICE")):
+        text += f"({advice})"
     if isinstance(error, OSError) and "multiprocessing.managers" in modules:
         text += f"(workers cannot reach a multiprocessing.Manager of the client: {SHARE_NOTHING})"
     return encode(
