@@ -130,6 +130,30 @@ struct NodeIdentity: HostMessage {
     }
 }
 
+/// What a host has found out about its sshd.
+struct Confinement: HostMessage {
+    /// Why the host's key must not be let in. Empty if it may.
+    var obstacle: String = ""
+    /// Set if sshd does not confine keys: the label with which to bar the ``AuthorizedKeys`` that it reads.
+    var bar: String?
+
+    mutating func fields(_ field: inout MessageFields) {
+        field("obstacle", &obstacle)
+        field("bar", &bar)
+    }
+}
+
+/// The tunnels whose lines a host could not take out of its ``AuthorizedKeys``, and why.
+struct RemainingLines: HostMessage, Sendable {
+    var ids: [String] = []
+    var reason: String = ""
+
+    mutating func fields(_ field: inout MessageFields) {
+        field("ids", &ids)
+        field("reason", &reason)
+    }
+}
+
 struct HostFacts: HostMessage {
     /// Why the node cannot start, if it has left its cluster.
     var left: String?

@@ -6,7 +6,7 @@ import Wire
 enum HostVerb: String {
     case claim, identify, look, listen, start, awaitMembership, probe, joinToken, logIn, renew, remove, keep, status
     case settle, work, saveCheckpoints, stop, runningPeers, endOfLog, storeList, reset, recover, awaitPlainNodes
-    case admitTunnels, openTunnels, needTunnels
+    case examineTunnels, barTunnels, admitTunnels, openTunnels, needTunnels
 }
 
 protocol HostRequest: HostMessage {
@@ -69,14 +69,40 @@ enum Request {
         mutating func fields(_ field: inout MessageFields) { field("always", &always) }
     }
 
-    /// Gives the host a key of the cluster's own, and lets that key in.
+    /// Gives the host a key of the cluster's own, and runs a ``ConfinementProbe``.
+    struct ExamineTunnels: HostRequest {
+        typealias Answer = Confinement
+        static let verb: HostVerb = .examineTunnels
+        /// The user's name for the cluster, for hints.
+        var name: String = ""
+        var mark: String = ""
+        var node: String = ""
+        var isFounding: Bool = false
+
+        mutating func fields(_ field: inout MessageFields) {
+            field("name", &name)
+            field("mark", &mark)
+            field("node", &node)
+            field("founding", &isFounding)
+        }
+    }
+
+    /// Bars the host's ``AuthorizedKeys``.
+    struct BarTunnels: HostRequest {
+        typealias Answer = RemainingLines
+        static let verb: HostVerb = .barTunnels
+        var label: String = ""
+
+        mutating func fields(_ field: inout MessageFields) { field("label", &label) }
+    }
+
+    /// Lets the host's key in, or takes its line out if there is an obstacle.
     struct AdmitTunnels: HostRequest {
         typealias Answer = TunnelHost
         static let verb: HostVerb = .admitTunnels
-        /// The user's name for the cluster, for hints.
-        var name: String = ""
+        var obstacle: String = ""
 
-        mutating func fields(_ field: inout MessageFields) { field("name", &name) }
+        mutating func fields(_ field: inout MessageFields) { field("obstacle", &obstacle) }
     }
 
     /// Asks which of these nodes the host's own reaches only thanks to `--through-ssh`.

@@ -52,6 +52,8 @@ package final class HostSession {
     private var leavesAfterTrial: Bool = false
     /// Whether this session has given the node tunnels that it was not yet told to keep.
     private var hasNewTunnels: Bool = false
+    /// The mark of a cluster with tunnels that is being founded, and that this session was not yet told to keep.
+    private var foundedMark: String?
 
     init(_ node: HostedNode, loop: EventLoop) throws {
         self.node = node
@@ -78,6 +80,7 @@ package final class HostSession {
         if isOnTrial { _ = try await node.stop(loop: loop) }
         if isLocked { node.tunnels.endTrial() }
         if hasNewTunnels, let note = await node.tunnels.end(loop: loop) { writeWarning(note) }
+        if let foundedMark { await HostedTunnels.liftBars(ofCluster: foundedMark, loop: loop) }
         if isDisposable { try await node.delete(loop: loop) }
     }
 
@@ -109,9 +112,15 @@ package final class HostSession {
             trial = AddressTrial(
                 preferring: try node.address(seeds: []), always: try Request.Listen(json: order).always)
             return ListeningAddresses(addresses: trial?.addresses.map(\.description) ?? []).json
-        case .admitTunnels:
+        case .examineTunnels:
+            let examination: Request.ExamineTunnels = try Request.ExamineTunnels(json: order)
             if node.tunnels.identity == nil { hasNewTunnels = true }
-            return try await node.tunnels.admit(cluster: try Request.AdmitTunnels(json: order).name, loop: loop).json
+            if examination.isFounding { foundedMark = examination.mark }
+            return try await node.tunnels.examine(examination, loop: loop).json
+        case .barTunnels:
+            return try await HostedTunnels.bar(as: try Request.BarTunnels(json: order).label, loop: loop).json
+        case .admitTunnels:
+            return try await node.tunnels.admit(unless: try Request.AdmitTunnels(json: order).obstacle, loop: loop).json
         case .needTunnels:
             let addresses: [String] = try Request.NeedTunnels(json: order).addresses
             return SilentAddresses(silent: try await HostedTunnels.needed(for: addresses, client, loop: loop)).json
@@ -201,7 +210,11 @@ package final class HostSession {
         isOnTrial = false
         isDisposable = false
         hasNewTunnels = false
+        foundedMark = nil
         try node.merge(order.list)
+        if !order.hasTunnels, node.tunnels.identity != nil {
+            await HostedTunnels.liftBars(ofCluster: order.list.mark, loop: loop)
+        }
         let keyNote: String? = order.hasTunnels ? nil : await node.tunnels.end(loop: loop)
         if let login = order.login { try OwnerLogin.store(login, in: node) }
         try writeFileDurably(node.directory + "/session-path", Array((environment("PATH") ?? "").utf8), mode: 0o600)
@@ -249,6 +262,7 @@ package final class HostSession {
             note = note.map { "\($0); \(keyNote)" } ?? keyNote
         }
         if order.deletes {
+            await HostedTunnels.liftBars(ofCluster: node.mark, loop: loop)
             try await node.delete(loop: loop)
             isDisposable = false
         }

@@ -160,6 +160,12 @@ struct HostedNode: Sendable {
         }
     }
 
+    /// Where this host may reach the sshd of this session. Rules for the network rarely cover loopback, so that comes last.
+    static var ownSSHEndpoints: [TunnelHost.Endpoint] {
+        let port: Int64 = server.dropFirst().first.flatMap { Int64($0) } ?? 22
+        return (server.prefix(1).map(String.init) + ["127.0.0.1"]).map { TunnelHost.Endpoint(host: $0, port: port) }
+    }
+
     func configure(
         name: String, cluster: String, seeds: [String], chosen: SocketAddress.Host?, taken: [String], isWorker: Bool
     ) throws {

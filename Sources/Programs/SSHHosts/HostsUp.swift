@@ -133,7 +133,9 @@ package final class HostsUp {
         let hadTunnels: Bool =
             survey.list.entries.contains { !$0.isRemoved && $0.tunnel != nil }
             && hosts.contains { $0.identity?.hasTunnels == true }
-        if hadTunnels || wish.isThroughSSH == true { tunnels = HostsTunnels(name: loginName, loop: loop) }
+        if hadTunnels || wish.isThroughSSH == true {
+            tunnels = HostsTunnels(name: loginName, mark: survey.list.mark, isFounding: isFounding, loop: loop)
+        }
         try await tunnels?.open(
             between: sound.filter { !$0.hasNode || !survey.cluster.isRemoved($0.state, status: nil) })
         if isFounding, sound.count < hosts.count { throw undone }

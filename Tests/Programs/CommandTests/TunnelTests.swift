@@ -134,6 +134,15 @@ import Wire
         #expect(AuthorizedKeys.edited(two, removing: ["1", "2"], adding: nil) == own)
     }
 
+    @Test func aProbesLineGoesWithItsHostsAndIsNoTunnel() {
+        let file = Array("a coterie-tunnel-1f-probe\nb coterie-tunnel-1f\r\nc coterie-tunnel-\nd coterie-tunnel-2".utf8)
+        #expect(AuthorizedKeys.tunnels(in: file) == ["1f", "2"])
+        #expect(AuthorizedKeys.tunnels(in: AuthorizedKeys.edited(file, removing: ["1f-probe"], adding: nil)).count == 2)
+        #expect(
+            AuthorizedKeys.edited(file, removing: ["1f"], adding: nil)
+                == Array("c coterie-tunnel-\nd coterie-tunnel-2".utf8))
+    }
+
     @Test func hostKeysKeepTheirMarkers() {
         let found =
             "# Host a found: line 1\n|1|x|y ssh-rsa AAAA me\n@cert-authority *.lab ssh-ed25519 BBBB\n@revoked a\n"

@@ -1,5 +1,8 @@
 // The cluster's lines in the user's `authorized_keys`. The file is replaced as a whole, so a full disk or a crash leaves
 // the old one. New lines go to the top, so the user's bytes stay as they are, with or without a last newline.
+//
+// A host whose sshd does not confine keys *bars* the file, with an empty one beside it. All hosts of a shared home see
+// that, also while that host is off, and a barred file gets no tunnel's line.
 import CExtendedAttributes
 import Client
 import EventLoop
@@ -23,27 +26,121 @@ struct AuthorizedKeys: Sendable {
     /// What ends the line of the host with this ``TunnelHost/id``.
     static func comment(of id: String) -> String { "coterie-tunnel-" + id }
 
-    /// Returns the file without the lines of these hosts, and with `line`.
+    /// Takes the place of the id in the line of that host's ``ConfinementProbe``.
+    static func probe(of id: String) -> String { id + "-probe" }
+
+    /// The ids of the tunnels' lines, of any cluster.
+    static func tunnels(in file: [UInt8]) -> [String] {
+        let prefix: String = comment(of: "")
+        return file.split(separator: 10).compactMap { line in
+            let last: String = String(decoding: lastWord(of: line), as: UTF8.self)
+            let id: Substring = last.dropFirst(prefix.count)
+            return last.hasPrefix(prefix) && !id.isEmpty && id.allSatisfy(\.isHexDigit) ? String(id) : nil
+        }
+    }
+
+    private static func lastWord(of line: ArraySlice<UInt8>) -> ArraySlice<UInt8> {
+        line.split { [9, 10, 13, 32].contains($0) }.last ?? []
+    }
+
+    /// Returns the file without the lines of these hosts and of their probes, and with `line`.
     static func edited(_ file: [UInt8], removing ids: [String], adding line: String?) -> [UInt8] {
-        let comments: [[UInt8]] = ids.map { Array(comment(of: $0).utf8) }
+        let comments: [[UInt8]] = (ids + ids.map(probe)).map { Array(comment(of: $0).utf8) }
         var kept: [UInt8] = []
         var removed: [ArraySlice<UInt8>] = []
         var rest: ArraySlice<UInt8> = file[...]
         while !rest.isEmpty {
             let next: ArraySlice<UInt8> = rest[..<(rest.firstIndex(of: 10).map { $0 + 1 } ?? rest.endIndex)]
             rest = rest[next.endIndex...]
-            let last: ArraySlice<UInt8>? = next.split { [9, 10, 13, 32].contains($0) }.last
+            let last: ArraySlice<UInt8> = lastWord(of: next)
             if comments.contains(where: { $0[...] == last }) { removed.append(next) } else { kept += next }
         }
         let added: [UInt8] = line.map { Array(($0 + "\n").utf8) } ?? []
         return removed == [added[...]] ? file : added + kept
     }
 
-    /// Blocks while another host of a shared home makes its change.
+    /// Does blocking work on the user's file.
+    static func withOwn<Value: Sendable>(
+        loop: EventLoop, _ work: @escaping @Sendable (AuthorizedKeys) throws(CoterieError) -> Value
+    ) async throws(CoterieError) -> Value {
+        let keys: AuthorizedKeys = .own
+        let outcome: Result<Value, CoterieError> = await loop.blocking {
+            do throws(CoterieError) { return .success(try work(keys)) } catch { return .failure(error) }
+        }
+        return try outcome.get()
+    }
+
+    func tunnels() throws(CoterieError) -> [String] { AuthorizedKeys.tunnels(in: try read(path) ?? []) }
+
     func change(removing ids: [String], adding line: String? = nil) throws(CoterieError) {
+        try rewrite { AuthorizedKeys.edited($0, removing: ids, adding: line) }
+    }
+
+    /// Puts a tunnel's line in place of those of `ids`. A barred file loses all such lines instead.
+    func admit(_ line: String, replacing ids: [String]) throws(CoterieError) {
+        try rewrite { file in
+            bars.isEmpty
+                ? AuthorizedKeys.edited(file, removing: ids, adding: line)
+                : AuthorizedKeys.edited(file, removing: AuthorizedKeys.tunnels(in: file), adding: nil)
+        }
+        guard let label = bars.first else { return }
+        throw CoterieError(
+            .notAllowed,
+            "an sshd that reads its authorized_keys would give the cluster's key a shell, as under ForceCommand "
+                + "(once that has changed, delete \(barPrefix + label))")
+    }
+
+    // MARK: - Bars
+
+    private var barPrefix: String { (realPath(path) ?? path) + ".coterie-barred-" }
+
+    /// What follows ``barPrefix`` in the name of each bar.
+    private var bars: [String] {
+        let prefix: String = barPrefix
+        let directory: String = AuthorizedKeys.directory(of: prefix)
+        return directoryEntries(directory).map { directory + "/" + $0 }.filter { $0.hasPrefix(prefix) }
+            .map { String($0.dropFirst(prefix.count)) }.sorted()
+    }
+
+    /// Also removes the tunnels' lines, even if the bar cannot be made.
+    func bar(as label: String) throws(CoterieError) {
+        let code: Int32? = try locked { _ in
+            let descriptor: Int32 = open(barPrefix + label, O_WRONLY | O_CREAT | O_CLOEXEC, 0o600)
+            guard descriptor >= 0 else { return errno }
+            close(descriptor)
+            return nil
+        }
+        try change(removing: try tunnels())
+        if let code { throw failure("cannot make \(barPrefix + label)", code) }
+    }
+
+    func liftBars(where isLifted: (String) -> Bool) {
+        for label in bars where isLifted(label) { unlink(barPrefix + label) }
+    }
+
+    // MARK: - Replacing the file
+
+    private static func directory(of file: String) -> String {
+        "/" + file.pathComponents().dropLast().joined(separator: "/")
+    }
+
+    private func rewrite(_ edit: ([UInt8]) -> [UInt8]) throws(CoterieError) {
         let seen: [UInt8] = try read(path) ?? []
-        guard AuthorizedKeys.edited(seen, removing: ids, adding: line) != seen else { return }
-        let directory: String = "/" + path.pathComponents().dropLast().joined(separator: "/")
+        guard edit(seen) != seen else { return }
+        try locked { target throws(CoterieError) in
+            for _ in 0..<5 {
+                let before: [UInt8]? = try read(target)
+                let after: [UInt8] = edit(before ?? [])
+                if after == before ?? [] { return }
+                if try replace(target, holding: before, with: after) { return }
+            }
+            throw CoterieError(.busy, "another program keeps changing \(path)")
+        }
+    }
+
+    /// Blocks while another host of a shared home makes its change. `body` gets the file's real path.
+    private func locked<Value>(_ body: (String) throws(CoterieError) -> Value) throws(CoterieError) -> Value {
+        let directory: String = AuthorizedKeys.directory(of: path)
         if mkdir(directory, 0o700) != 0, errno != EEXIST { throw failure("cannot make \(directory)") }
         var link: stat = stat()
         guard let target = lstat(path, &link) == 0 ? realPath(path) : path else {
@@ -52,13 +149,7 @@ struct AuthorizedKeys: Sendable {
         let lock: String = target + ".coterie-lock"
         try acquire(lock)
         defer { unlink(lock) }
-        for _ in 0..<5 {
-            let before: [UInt8]? = try read(target)
-            let after: [UInt8] = AuthorizedKeys.edited(before ?? [], removing: ids, adding: line)
-            if after == before ?? [] { return }
-            if try replace(target, holding: before, with: after) { return }
-        }
-        throw CoterieError(.busy, "another program keeps changing \(path)")
+        return try body(target)
     }
 
     /// Nil only if there is no such file.

@@ -14,20 +14,52 @@ extension HostedTunnels {
     /// Longer than the pause between a node's probes of a closed UDP port.
     private static let udpTimeout: TimeSpan = .seconds(35)
 
-    /// Gives this host its key, and lets that key in. `cluster` is the user's name for the cluster.
-    func admit(cluster: String, loop: EventLoop) async throws -> TunnelHost {
+    /// Gives this host its key, and finds out whether its sshd would confine that.
+    func examine(_ order: Request.ExamineTunnels, loop: EventLoop) async throws -> Confinement {
         let isRunning: Bool = try node.setup().isRunning
         guard identity != nil || !isRunning || node.runsThisProgram else {
             throw CoterieError(
                 .conflict, "--through-ssh needs a restart, because the nodes run other programs",
-                hint: "first run: coterie down \(cluster)")
+                hint: "first run: coterie down \(order.name)")
         }
         if !isRunning { try node.linkProgram() }
-        let own: Identity = try await makeIdentity(loop: loop)
+        let earlier: Identity = try await makeIdentity(loop: loop)
+        let outcome: ConfinementProbe.Outcome = await ConfinementProbe.run(for: earlier.id, of: self, loop: loop)
+        let label: String = order.mark + "-" + order.node
+        var own: Identity = earlier
+        var found: Confinement = Confinement()
+        switch outcome {
+        case .confined:
+            try await AuthorizedKeys.withOwn(loop: loop) { keys in keys.liftBars { $0 == label } }
+        case .unconfined:
+            found = Confinement(obstacle: HostedTunnels.unconfinedText, bar: label)
+            // `up` repeats this, and reports the lines that remain.
+            _ = try? await HostedTunnels.bar(as: label, loop: loop)
+        case .unknown(let why):
+            // A full disk or a busy sshd must not cut a cluster apart, so an earlier proof stands.
+            if !earlier.isProven { found.obstacle = "nothing proves that its sshd confines the cluster's key: \(why)" }
+        }
+        (own.label, own.isProven) = (label, found.obstacle.isEmpty)
+        if own.json != earlier.json { try node.store(own.json, at: identityFile) }
+        return found
+    }
+
+    /// Bars this host's `authorized_keys`, as far as it can be changed from here.
+    static func bar(as label: String, loop: EventLoop) async throws(CoterieError) -> RemainingLines {
+        try await AuthorizedKeys.withOwn(loop: loop) { keys throws(CoterieError) in
+            var why: String = ""
+            do throws(CoterieError) { try keys.bar(as: label) } catch { why = error.message }
+            return RemainingLines(ids: try keys.tunnels(), reason: why)
+        }
+    }
+
+    /// Lets this host's key in, unless there is an `obstacle`.
+    func admit(unless obstacle: String, loop: EventLoop) async throws(CoterieError) -> TunnelHost {
+        guard let own = identity else { throw CoterieError(.notFound, "its tunnels have vanished") }
         var host: TunnelHost = TunnelHost()
         (host.id, host.key) = (own.id, own.privateKey)
         do {
-            try await authorize(own, loop: loop)
+            try await authorize(own, unless: obstacle, loop: loop)
             host.endpoints = node.sshEndpoints
         } catch { host.obstacle = error.message }
         return host

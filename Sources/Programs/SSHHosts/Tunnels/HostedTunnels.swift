@@ -1,6 +1,7 @@
 // What a hosted node with `--through-ssh` has in `data/tunnels`, and its line in `authorized_keys`:
 //
 //     own.json          this host's id and key pair. Its line admits that key, and the other hosts get it in the list
+//     probe.key         during a ``ConfinementProbe``
 //     trial.json        the hosts of a running `up`, which may not be in the list yet
 //     report.json       the ``TunnelReport``
 //     lock, entrance    of the ``TunnelService``
@@ -22,11 +23,13 @@ struct TunnelListing: HostMessage, Sendable {
     var host: TunnelHost = TunnelHost()
     var name: String = ""
     var node: String?
+    var directory: String = ""
 
     mutating func fields(_ field: inout MessageFields) {
         field("host", &host)
         field("name", &name)
         field("node", &node)
+        field("directory", &directory, mayBeAbsent: true)
     }
 }
 
@@ -35,11 +38,17 @@ struct HostedTunnels: Sendable {
         var id: String = ""
         var privateKey: String = ""
         var publicKey: String = ""
+        /// The cluster's mark and the node's name, which name this host's bar of ``AuthorizedKeys``.
+        var label: String = ""
+        /// Whether the last ``ConfinementProbe`` with a result has found the key confined.
+        var isProven: Bool = false
 
         mutating func fields(_ field: inout MessageFields) {
             field("id", &id)
             field("private", &privateKey)
             field("public", &publicKey)
+            field("label", &label, mayBeAbsent: true)
+            field("proven", &isProven, mayBeAbsent: true)
         }
     }
 
@@ -50,12 +59,13 @@ struct HostedTunnels: Sendable {
         var listings: [TunnelListing] = []
     }
 
+    static let unconfinedText: String = "its sshd would give the cluster's key a shell, as under ForceCommand"
     private static let timeout: TimeSpan = .seconds(20)
 
     let node: HostedNode
 
-    private var directory: String { NodeTunnels.directory(in: node.data) }
-    private var identityFile: String { directory + "/own.json" }
+    var directory: String { NodeTunnels.directory(in: node.data) }
+    var identityFile: String { directory + "/own.json" }
     var trialFile: String { directory + "/trial.json" }
     var lock: String { directory + "/lock" }
     var entrance: String { directory + "/entrance" }
@@ -76,6 +86,23 @@ struct HostedTunnels: Sendable {
         if let identity { return identity }
         try makeDirectory(directory, mode: 0o700)
         let path: String = directory + "/new.key"
+        defer { unlink(path) }
+        do throws(CoterieError) {
+            let publicKey: String = try await HostedTunnels.makeKey(at: path, loop: loop)
+            let made = Identity(
+                id: hexadecimal(UInt64.random(in: 0 ... .max)),
+                privateKey: String(decoding: try readFile(path, limit: 1 << 20), as: UTF8.self), publicKey: publicKey)
+            try node.store(made.json, at: identityFile)
+            return made
+        } catch {
+            removeTree(directory)
+            throw error
+        }
+    }
+
+    /// Writes a new private key to `path`, and returns its public key.
+    static func makeKey(at path: String, loop: EventLoop) async throws(CoterieError) -> String {
+        defer { unlink(path + ".pub") }
         var why: String = ""
         // A host in FIPS mode has no Ed25519.
         for type in ["ed25519", "ecdsa"] {
@@ -84,42 +111,54 @@ struct HostedTunnels: Sendable {
                 capturing: "ssh-keygen", ["-q", "-t", type, "-N", "", "-C", "", "-f", path])
             let run: ProgramOutcome = await ProgramRun.outcome(of: options, timeout: HostedTunnels.timeout, loop: loop)
             why = run.lastErrorLine() ?? "\(run.end)"
-            guard run.status == .exited(0), let secret = textFile(path), let line = textFile(path + ".pub") else {
-                continue
-            }
-            let made = Identity(
-                id: hexadecimal(UInt64.random(in: 0 ... .max)), privateKey: secret,
-                publicKey: line.split(whereSeparator: \.isWhitespace).prefix(2).joined(separator: " "))
-            try node.store(made.json, at: identityFile)
-            for file in [path, path + ".pub"] { unlink(file) }
-            return made
+            guard run.status == .exited(0), let line = textFile(path + ".pub") else { continue }
+            return line.split(whereSeparator: \.isWhitespace).prefix(2).joined(separator: " ")
         }
-        removeTree(directory)
         throw CoterieError(.failed, "ssh-keygen makes no key: \(why)", hint: "install OpenSSH's client there")
     }
 
-    /// Lets the key start a ``TunnelCommand``, and nothing else.
-    func authorize(_ own: Identity, loop: EventLoop) async throws(CoterieError) {
+    /// Lets the key start a ``TunnelCommand``, and nothing else. With an `obstacle`, takes the line out and throws that.
+    func authorize(_ own: Identity, unless obstacle: String, loop: EventLoop) async throws(CoterieError) {
+        // The list may still have a key that this host has lost.
+        let ids: [String] = [own.id, (try? HostList.read(in: node.data))?[node.id]?.tunnel?.id ?? own.id]
+        guard obstacle.isEmpty else {
+            do { try await HostedTunnels.changeKeys(removing: ids, loop: loop) } catch {
+                throw CoterieError(
+                    .failed, "\(obstacle); \(error.message) (\(HostedTunnels.advice(onLineOf: own.id)))")
+            }
+            throw CoterieError(.notAllowed, obstacle)
+        }
         guard node.hasPlainPath else { throw CoterieError(.failed, "\(node.directory) has a special character") }
         let command: String =
             "\(node.ownerCheck) && exec '\(node.program)' \(TunnelCommand.name) '\(node.directory)' --accept \(own.id)"
             + " || echo \(HostBootstrap.prefix)fails this host does not have that node"
         let line: String = "restrict,command=\"\(command)\" \(own.publicKey) \(AuthorizedKeys.comment(of: own.id))"
-        // The list may still have a key that this host has lost.
-        let listed: String? = (try? HostList.read(in: node.data))?[node.id]?.tunnel?.id
-        try await HostedTunnels.changeKeys(removing: [own.id, listed ?? own.id], adding: line, loop: loop)
+        try await AuthorizedKeys.withOwn(loop: loop) { keys throws(CoterieError) in
+            try keys.admit(line, replacing: ids)
+        }
+    }
+
+    /// Another host's login was not confined. sshd may treat this host's own address differently, so a
+    /// ``ConfinementProbe`` does not lift this bar.
+    func withdraw(loop: EventLoop) async throws(CoterieError) {
+        guard let label = identity?.label else { return }
+        try await AuthorizedKeys.withOwn(loop: loop) { keys throws(CoterieError) in
+            try keys.bar(as: label + "@others")
+        }
+    }
+
+    /// For a cluster that has no tunnels any more. The bar of a removed host stays until then, because it still reads the file.
+    static func liftBars(ofCluster mark: String, loop: EventLoop) async {
+        try? await AuthorizedKeys.withOwn(loop: loop) { keys in keys.liftBars { $0.hasPrefix(mark + "-") } }
     }
 
     static func changeKeys(removing ids: [String], adding line: String? = nil, loop: EventLoop)
         async throws(CoterieError)
     {
         guard !ids.isEmpty else { return }
-        let keys: AuthorizedKeys = .own
-        let failure: CoterieError? = await loop.blocking {
-            do throws(CoterieError) { try keys.change(removing: ids, adding: line) } catch { return error }
-            return nil
+        try await AuthorizedKeys.withOwn(loop: loop) { keys throws(CoterieError) in
+            try keys.change(removing: ids, adding: line)
         }
-        if let failure { throw failure }
     }
 
     /// What to tell the user if a host's line may still be there.
@@ -194,7 +233,7 @@ struct HostedTunnels: Sendable {
             entries = []
         }
         let listed: [TunnelListing] = entries.filter { !$0.isRemoved }.compactMap { entry in
-            entry.tunnel.map { TunnelListing(host: $0, name: entry.node, node: entry.id) }
+            entry.tunnel.map { TunnelListing(host: $0, name: entry.node, node: entry.id, directory: entry.directory) }
         }
         let tried: [TunnelListing] = trial?["hosts"].flatMap { try? [TunnelListing](json: $0) } ?? []
         // A node that `up` has reset is still listed with its earlier key, which its host now refuses.

@@ -9,17 +9,17 @@ final class HostsTunnels {
     static let portHint: String = "open that port between the hosts, for TCP and UDP, or add --through-ssh"
     static let sshdHint: String = "one of the two must reach the other's sshd, which must read ~/.ssh/authorized_keys"
 
-    private let name: String
+    private let keys: HostsTunnelKeys
     private let loop: EventLoop
     private var reports: [String: TunnelReport] = [:]
 
     /// `name` is the user's name for the cluster.
-    init(name: String, loop: EventLoop) {
-        self.name = name
+    init(name: String, mark: String, isFounding: Bool, loop: EventLoop) {
+        keys = HostsTunnelKeys(Request.ExamineTunnels(name: name, mark: mark, isFounding: isFounding), loop: loop)
         self.loop = loop
     }
 
-    private static func nodeName(of host: ClusterHost) -> String {
+    static func nodeName(of host: ClusterHost) -> String {
         host.hasNode ? host.identity?.name ?? "" : host.entry?.node ?? host.host.nodeName
     }
 
@@ -27,20 +27,22 @@ final class HostsTunnels {
     func open(between group: [ClusterHost]) async throws(CoterieError) {
         let new: [ClusterHost] = group.filter { $0.tunnel == nil }
         guard !new.isEmpty else { return }
-        await new.each(on: loop) { [self] host throws(CoterieError) in
-            let offered: TunnelHost = try await host.link.ask(Request.AdmitTunnels(name: name))
-            host.tunnel = await VerifiedHost.completing(offered, of: host.host, earlier: host.entry?.tunnel, loop: loop)
-            guard let obstacle = host.tunnel?.obstacle, !obstacle.isEmpty else { return }
-            writeWarning("\(host.name): the other hosts cannot log in there: \(obstacle)")
-        }
+        await keys.examine(new)
         if let outdated = new.compactMap(\.failure).first(where: { $0.code == .conflict }) { throw outdated }
+        await keys.admit(group)
         let order = Request.OpenTunnels(
             hosts: group.sound.compactMap { host in
-                host.tunnel.map { TunnelListing(host: $0, name: HostsTunnels.nodeName(of: host), node: host.id) }
+                host.tunnel.map {
+                    TunnelListing(
+                        host: $0, name: HostsTunnels.nodeName(of: host), node: host.id,
+                        directory: host.identity?.directory ?? "")
+                }
             })
         await group.sound.each(on: loop) { [self] host throws(CoterieError) in
             reports[host.name] = TunnelReport(try await host.link.ask(order))
         }
+        // A login that was not confined has withdrawn lines.
+        await keys.admit(group)
         // The later host of a pair is the one to fail, so that a single bad host does not take the others with it.
         let ranked: [ClusterHost] = group.filter(\.hasNode) + group.filter { !$0.hasNode }
         for (index, host) in ranked.enumerated() {
@@ -89,7 +91,9 @@ final class HostsTunnels {
         return CoterieError(
             .unavailable,
             "\(one.name) and \(other.name) reach each other neither directly nor through ssh" + reasons.joined(),
-            hint: HostsTunnels.sshdHint)
+            hint: [one, other].allSatisfy { $0.tunnel?.obstacle.isEmpty == false }
+                ? "neither host admits the other's login: correct that on one, or open the nodes' TCP port between them"
+                : HostsTunnels.sshdHint)
     }
 
     private func isOpen(from host: ClusterHost, to other: ClusterHost) -> Bool {

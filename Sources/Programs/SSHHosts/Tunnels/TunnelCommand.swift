@@ -16,12 +16,25 @@ package struct TunnelCommand: ParsableCommand {
 
     @Argument(help: "The cluster's directory.") var directory: String
     @Option(help: "Be the end of one ssh session, for the node whose tunnels have this id.") var accept: String?
+    @Flag(help: "Take the tunnels' keys out of authorized_keys, because sshd does not confine them.")
+    var withdraw: Bool = false
+
+    /// What the command of ``withdrawal(in:)`` says at its end.
+    static let unconfined: String = "unconfined"
+
+    /// A command for any login shell on the host whose node is in `directory`.
+    static func withdrawal(in directory: String) -> String {
+        let program: String = HostedNode(directory: directory, link: "").program
+        return "\(shellQuoted(program)) \(name) \(shellQuoted(directory)) --withdraw; "
+            + "echo; echo \(HostBootstrap.prefix)\(unconfined)"
+    }
 
     package init() {}
 
     package func run() throws {
-        try Invocation.runLoop { [directory, accept] loop in
+        try Invocation.runLoop { [directory, accept, withdraw] loop in
             let tunnels = HostedTunnels(node: HostedNode(directory: directory, link: ""))
+            if withdraw { return try await tunnels.withdraw(loop: loop) }
             guard let accept else { return try await TunnelService(tunnels, loop: loop).run() }
             do throws(CoterieError) { try await TunnelCommand.handOver(to: tunnels, id: accept, loop: loop) } catch {
                 writeOut("\n\(HostBootstrap.prefix)fails \(error.message)\n")

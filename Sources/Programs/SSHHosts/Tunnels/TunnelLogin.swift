@@ -9,21 +9,30 @@ import Transport
 final class TunnelLogin {
     private static let options: [String] = [
         "BatchMode=yes", "ConnectTimeout=5", "IdentitiesOnly=yes", "IdentityAgent=none",
-        "PreferredAuthentications=publickey", "StrictHostKeyChecking=yes", "GlobalKnownHostsFile=/dev/null",
+        "PreferredAuthentications=publickey", "GlobalKnownHostsFile=/dev/null",
         "CheckHostIP=no", "UpdateHostKeys=no", "LogLevel=ERROR", "ServerAliveInterval=3",
         // With AES instructions, the default cipher takes several times as much CPU time.
         "Ciphers=aes128-gcm@openssh.com,aes256-gcm@openssh.com,chacha20-poly1305@openssh.com,aes128-ctr,aes256-ctr",
     ]
 
-    private let host: TunnelHost
+    private let listing: TunnelListing
     private let endpoint: TunnelHost.Endpoint
     private let directory: String
     private let loop: EventLoop
     private var ssh: SSHConnection?
     private var isCancelled: Bool = false
 
-    init(to host: TunnelHost, at endpoint: TunnelHost.Endpoint, data: String, loop: EventLoop) {
-        self.host = host
+    private var host: TunnelHost { listing.host }
+
+    static func arguments(to endpoint: TunnelHost.Endpoint, key: String, options own: [String], command: String)
+        -> [String]
+    {
+        ["-F", "/dev/null", "-T", "-a", "-x", "-i", key, "-p", "\(endpoint.port)"]
+            + (options + own).flatMap { ["-o", $0] } + ["--", endpoint.host, command]
+    }
+
+    init(to listing: TunnelListing, at endpoint: TunnelHost.Endpoint, data: String, loop: EventLoop) {
+        self.listing = listing
         self.endpoint = endpoint
         directory = NodeTunnels.directory(in: data)
         self.loop = loop
@@ -41,7 +50,7 @@ final class TunnelLogin {
             let kind: TunnelPlan.Failure.Kind =
                 switch ssh {
                 case let ssh? where ssh.hasWrongHostKey: .wrongHostKey
-                case let ssh? where ssh.wasRefused: .denied
+                case let ssh? where ssh.wasRefused || error.code == .notAllowed: .denied
                 case let ssh? where ssh.wasUnreachable: .unreachable
                 default: .other
                 }
@@ -67,12 +76,14 @@ final class TunnelLogin {
             return nil
         }
         if let failure { throw failure }
-        let own: [String] = ["UserKnownHostsFile=\(files[1].name)", "HostKeyAlias=\(host.alias)"]
-        let arguments: [String] =
-            ["-F", "/dev/null", "-T", "-a", "-x", "-i", files[0].name, "-l", host.user, "-p", "\(endpoint.port)"]
-            + (TunnelLogin.options + own).flatMap { ["-o", $0] }
-        // The key's line decides what runs. An sshd that ignores it runs this instead.
-        var options = ChildProcess.Options(capturing: "ssh", arguments + ["--", endpoint.host, "false"])
+        let own: [String] = [
+            "StrictHostKeyChecking=yes", "UserKnownHostsFile=\(files[1].name)", "HostKeyAlias=\(host.alias)",
+        ]
+        // The key's line decides what runs. An sshd that ignores it runs this instead, which withdraws the line.
+        let command: String = TunnelCommand.withdrawal(in: listing.directory)
+        let arguments: [String] = TunnelLogin.arguments(
+            to: endpoint, key: files[0].name, options: own, command: command)
+        var options = ChildProcess.Options(capturing: "ssh", ["-l", host.user] + arguments)
         options.directory = directory
         options.newProcessGroup = true
         guard !isCancelled else { throw CoterieError(.interrupted, "the login was cancelled") }
@@ -80,6 +91,7 @@ final class TunnelLogin {
         ssh = connection
         try connection.start(options)
         let said: Substring = try await connection.line(within: TunnelCommand.nodeWait + .seconds(20))
+        guard said != TunnelCommand.unconfined else { throw CoterieError(.notAllowed, HostedTunnels.unconfinedText) }
         guard said == "ready", let input = connection.process?.output, let output = connection.process?.input else {
             throw CoterieError(.unavailable, String(said.trimmingPrefix("fails ")))
         }

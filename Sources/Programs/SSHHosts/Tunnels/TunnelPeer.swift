@@ -73,7 +73,7 @@ final class TunnelPeer {
         guard login == nil, !link.isOpen, plan.wantsSession, let listing, case let endpoints = endpoints,
             let index = plan.takeLogin(among: endpoints.count, now: loop.now)
         else { return }
-        let attempt = TunnelLogin(to: listing.host, at: endpoints[index], data: data, loop: loop)
+        let attempt = TunnelLogin(to: listing, at: endpoints[index], data: data, loop: loop)
         login = attempt
         loop.spawn { [self] in
             switch await attempt.open() {

@@ -13,7 +13,7 @@ struct TunnelPlan {
 
     struct Failure: Equatable, Error {
         enum Kind {
-            /// sshd has refused the key. Hosts ban an address for a few of these.
+            /// sshd has refused the key, or does not confine it. Hosts ban an address for a few refusals.
             case denied
             /// Another machine may have that address, as seen from here.
             case wrongHostKey
