@@ -235,3 +235,22 @@ def test_a_standing_services_variables_are_in_a_secret(new_cluster):
         assert WORD in expanded and "secret" not in expanded.lower()
         client.run("delete", "scattergather", "bank")
         assert client.json("get", "secrets")["items"] == []
+
+
+def test_the_log_of_a_pod_that_submits_jobs_needs_pods(new_cluster):
+    def run(name, script, **metadata):
+        container = {"name": "main", "image": "localhost/host", "command": ["sh", "-c", script]}
+        template = {"metadata": {"labels": {"kind": "test"}, **metadata}, "spec": {"restartPolicy": "Never", "containers": [container]}}
+        owner.run("apply", "-f", "-", stdin=json.dumps({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": name},
+                                                        "spec": {"backoffLimit": 0, "template": template}}))
+
+    with new_cluster(1, http=True) as cluster:
+        owner, runner, operator = cluster.client(), holder(cluster, "ann", "--role=runner"), holder(cluster, "bob", "--role=operator")
+        run("plain", "echo public; exit 1")
+        run("submit", "coterie scatter --index 1 --leaf 'echo $((6 * 7))th'; exit 1", annotations={"coterie.internal/allow": "jobs"})
+        until("both logs are stored", lambda: all(word in get(cluster, "logs", operator) for word in ("42th", "public")))
+        for query in ("logs", "logs?selector=kind%3Dtest"):
+            assert [word in get(cluster, query, runner) for word in ("42th", "public")] == [False, True]
+        assert "42th" in operator.run("logs", "job/submit")
+        assert "42th" not in said(runner, "logs", "job/submit") + said(runner, "logs", "submit-0")
+        assert runner.run("logs", "job/plain") == "public\n"

@@ -53,6 +53,13 @@ public struct LogQuery: Sendable {
         }
     }
 
+    /// This query without the pods that have the label, whose name must need no escaping.
+    public func excluding(label: String) throws(CoterieError) -> LogQuery {
+        // Of several selectors, the last one counts.
+        let last: Substring? = text.split(separator: "&").last { $0.hasPrefix("selector=") }
+        return try LogQuery("\(text)&\(last.map { $0 + "," } ?? "selector=")!\(label)")
+    }
+
     /// Parses a time of RFC 3339, with any fraction and offset.
     public static func nanoseconds(_ text: String) -> UInt64? {
         var (rest, fraction): (Substring, Substring) = (text.dropFirst(19), "")

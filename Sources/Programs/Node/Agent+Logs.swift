@@ -12,6 +12,9 @@ import Sidecar
 import Transport
 
 extension Agent {
+    /// Marks the stored lines of a pod that may have printed the results of scatter jobs.
+    private static let resultsLabel: String = "coterie.internal/results"
+
     /// Serves a stream to the log store. Returns false for other services.
     func serveLogs(_ service: String, _ link: FrameLink, _ authority: Authority) throws(CoterieError) -> Bool {
         var source: LogSource?
@@ -30,9 +33,10 @@ extension Agent {
     }
 
     /// Answers `stored-logs?…`. The caller has checked the permission.
-    func queryLogs(_ parameters: String, for id: RequestID) {
+    func queryLogs(_ parameters: String, for id: RequestID, _ viewer: Authority) {
         do throws(CoterieError) {
-            let query = try LogQuery(parameters)
+            var query: LogQuery = try LogQuery(parameters)
+            if !core.showsPrintedResults(to: viewer) { query = try query.excluding(label: Agent.resultsLabel) }
             let reply = LogReply(loop: loop) { [weak self] in self?.clients.respond(id, $0) }
             try logStore().query(query) { reply.send($0) }
         } catch { clients.respond(id, .failure(error)) }
@@ -113,9 +117,10 @@ extension Agent {
         if let record, case .pattern(let kind, let name) = record.owner {
             workloads = ["\(kind.lowercased())/\(name)"] + (core.cronJob(of: record).map { ["cronjob/" + $0] } ?? [])
         }
-        return LogSource(
-            pod: pod, node: options.name, workloads: workloads,
-            labels: (record?.spec ?? pods.present(pod)?.0)?.labels ?? [:])
+        let spec: PodSpec? = record?.spec ?? pods.present(pod)?.0
+        var labels: [String: String] = spec?.labels ?? [:]
+        if spec?.mayPrintResults == true { labels[Agent.resultsLabel] = "true" }
+        return LogSource(pod: pod, node: options.name, workloads: workloads, labels: labels)
     }
 }
 

@@ -71,7 +71,7 @@ extension Agent {
         case .ownFlow(let container, let account):
             return respond(self.ownPod(of: authority) { self.note(account, of: $0, container: container) })
         case .flows(let scope): return { self.findFlows(scope, for: id) }
-        case .storedLogs(let parameters): return { self.queryLogs(parameters, for: id) }
+        case .storedLogs(let parameters): return { self.queryLogs(parameters, for: id, authority) }
         default: return nil
         }
     }

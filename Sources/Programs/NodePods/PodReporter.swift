@@ -2,6 +2,7 @@
 // All reports of one turn of the event loop go into one log command, with the newest status of each pod.
 import EventLoop
 import Model
+import NodeCore
 import NodeFiles
 import PodCore
 import Pods
@@ -61,9 +62,7 @@ final class PodReporter {
         guard let status = runtime?.status(key: key.text) else { return false }
         let before: [ContainerNotice] = findings[key]?.notices.all ?? []
         // Do not quote the logs of a scatter job: not everybody who may read the status of its pods may read its logs.
-        // A pod that was applied by hand has only the claim.
-        var isOfGather: Bool = if case .gather = record?.owner { true } else { false }
-        for case .gather in record?.spec.claims ?? [] { isOfGather = true }
+        let isOfGather: Bool = if case .gather = record?.owner { true } else { record?.spec.mayPrintResults ?? false }
         let logs: String? = isOfGather ? nil : runtime?.logsDirectory(key: key.text)
         findings[key, default: Findings()].notices.update(status, now: wallClockMilliseconds()) { container, exit in
             logs.flatMap { ContainerNotices.lastLine(in: "\($0)/\(container).log", of: exit) }

@@ -207,7 +207,7 @@ public enum AccessTable {
 
     // MARK: - What a client has
 
-    private static func claims(of authority: Authority, _ facts: some AccessFacts) -> [Claim]? {
+    static func claims(of authority: Authority, _ facts: some AccessFacts) -> [Claim]? {
         switch authority {
         case .operator: return [.admin]
         // Every credential may list the members, because a client that knows only one node must find other nodes when
@@ -274,8 +274,14 @@ public enum AccessTable {
         case .anybody: .claims([])
         case .claim(let claim): .claims([claim])
         case .queueOfJob(let id, let use): job(id, use, facts)
-        case .logsOfPod(let pod): .claims([gather(ofPod: pod, facts).map { .gather($0, reports: true) } ?? .read])
+        case .logsOfPod(let pod): .claims([claim(forLogsOf: pod, facts)])
         }
+    }
+
+    /// A pod that submits jobs prints their results and standard error.
+    private static func claim(forLogsOf pod: String, _ facts: some AccessFacts) -> Claim {
+        if let id = gather(ofPod: pod, facts) { return .gather(id, reports: true) }
+        return facts.claims(ofPod: pod).contains { $0.covers(.jobs) } ? .pods : .read
     }
 
     /// The scatter job for which a pod works, also if the pod was applied by hand.

@@ -1,5 +1,6 @@
 // The permission `read` shows every scatter job, but a job's standard error is only for those who may read its results. So
 // the documents that hold it depend on their viewer.
+import Model
 import Protocol
 import ScatterJobs
 import Scheduling
@@ -24,6 +25,19 @@ extension NodeCore {
 
     public func showsStandardError(ofJob id: String, to viewer: Authority) -> Bool {
         showsStandardError(ofJob: id, owner: state.owner(ofJob: id), to: viewer)
+    }
+
+    /// Whether a viewer may read the stored logs of a pod that ``PodSpec/mayPrintResults``.
+    public func showsPrintedResults(to viewer: Authority) -> Bool {
+        if viewer == .console { return options.isConsolePrivate }
+        return AccessTable.claims(of: viewer, state)?.contains { $0.covers(.pods) } ?? false
+    }
+}
+
+extension PodSpec {
+    /// Whether the pod can read scatter jobs. `coterie scatter` prints their results and standard error into its log.
+    public var mayPrintResults: Bool {
+        claims.contains { if case .gather = $0 { true } else { $0.covers(.jobs) } }
     }
 }
 
