@@ -64,6 +64,7 @@ def test_only_the_shard_that_outgrows_the_cgroup_fails(node, hog, flags):
             until [ -e $DIRECTORY/began0 -a -e $DIRECTORY/began2 ]; do sleep 0.05; done
             {hog}
         else
+            echo 'Killed in action: 12' >&2
             until [ -e $DIRECTORY/over ]; do sleep 0.05; done; echo result $COTERIE_SHARD
         fi"""
     done = scatter(node, leaf, "--index=3", "--parallel=3", *flags)

@@ -47,9 +47,15 @@ final class KillWatch {
         guard shortage == nil else { return true }
         readKills()
         guard seenKills > 0 else { return false }
-        // Shells, make and compilers report a child's SIGKILL with this word.
         return KillWatch.hasOwnCgroup || hasLostLargeProcess || codes().contains(128 + SIGKILL)
-            || standardError().split { $0 <= 32 }.contains { $0.elementsEqual("Killed".utf8) }
+            || standardError().split(separator: 10).contains(where: KillWatch.reportsKill)
+    }
+
+    /// Whether a line is that of a shell, `make` or a compiler about a child's SIGKILL, and not just one with that word.
+    private static func reportsKill(_ line: ArraySlice<UInt8>) -> Bool {
+        let text: String = String(decoding: line, as: UTF8.self)
+        return text.hasSuffix("Killed")
+            || ["Killed  ", "Killed signal", "Killed (program"].contains(where: text.contains)
     }
 
     /// Whether ``hasHit(codes:standardError:)`` has seen a kill since the last call. A command without a sign may still have
