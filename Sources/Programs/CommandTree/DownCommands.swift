@@ -153,7 +153,7 @@ struct DownCommand: ParsableCommand {
         let record = try chosen(among: records)
         try Invocation.runLoop { [deleteData] loop in
             let (document, fate) = try await DownCommand.stop(record, deleting: deleteData, loop: loop)
-            Invocation.show(document) { DownCommand.text($0) + (deleteData ? "deleted its data\n" : "") }
+            Invocation.show(document) { DownCommand.text($0) + (fate == .deleted ? "deleted its data\n" : "") }
             StoppedCluster(in: record.data).report(fate, name: record.name)
         }
         let others = records.filter { $0 != record && $0.isAlive }.map(\.name)
