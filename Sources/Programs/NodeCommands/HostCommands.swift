@@ -58,7 +58,9 @@ package struct InitCommand: ParsableCommand {
             defer { client.close() }
             let status = try await setup.untilMember(client, loop)
             let join = try await TokenRequest(kind: .join).send(client, loop)
-            let login = try await TokenRequest(kind: .login, role: .operator, account: ownAccount).send(client, loop)
+            // A node that runs as a person shows that person's files only to a login with `admin`.
+            let role: Role = geteuid() == 0 ? .operator : .admin
+            let login = try await TokenRequest(kind: .login, role: role, account: ownAccount).send(client, loop)
             let document: JSONValue = [
                 "started": true, "config": .string(setup.config), "cluster": status["cluster"] ?? .null,
                 "node": status["node"] ?? .null, "join": join, "login": login,
@@ -71,7 +73,7 @@ package struct InitCommand: ParsableCommand {
 
                     \(geteuid() == 0 ? "sudo " : "")coterie join \(join.string("token"))
 
-                To use the cluster from another machine as an operator\(ownAccount.map { " and as the user \($0)" } ?? ""), run there:
+                To use the cluster from another machine as \(role == .admin ? "its owner" : "an operator")\(ownAccount.map { " and as the user \($0)" } ?? ""), run there:
 
                     coterie login \(login.string("token"))
 
