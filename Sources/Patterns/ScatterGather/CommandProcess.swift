@@ -255,6 +255,7 @@ final class CommandProcess {
                 after: standardError)
         }
         if let advice = FailureAdvice.missingFunction(in: standardError) { notices.append(advice) }
+        if let advice = FailureAdvice.hiddenFile(in: standardError) { notices.append(advice) }
         if status != .exited(0), let stage = shell?.failedStage(status) { notices.append(stage) }
         if killsBackground, shell?.isStrict == true, status == .exited(0) {
             verdict = .impossible(AttemptFacts.killedProcessesNotice)

@@ -28,12 +28,6 @@ struct FailureAdvice {
             lines.append(
                 "standard output is a pipe; if the program must seek in it, use: PROGRAM > \(file) && cat \(file)")
         }
-        if let advice = FailureAdvice.viewAdvice,
-            ["no such file", "not found", "cannot open", "can't cd", "does not exist"].contains(
-                where: said.lowercased().contains)
-        {
-            lines.append(advice)
-        }
         if LoaderError.isReported(in: said) {
             lines.append(
                 "install that library where the job runs, or name its folder with --env LD_LIBRARY_PATH=DIR; "
@@ -62,6 +56,15 @@ struct FailureAdvice {
         return PlainContainer.shellFunctions.first { name in
             ["not found", "command not found"].contains { said.contains(": \(name): \($0)") }
         }.map { "\($0) is a function of your login's bash, which /bin/sh drops; add --strict or --shell bash" }
+    }
+
+    /// This too concerns a command that has succeeded, since a pipeline hides the failure of its first stage.
+    static func hiddenFile(in standardError: [UInt8]) -> String? {
+        guard let viewAdvice else { return nil }
+        let said: String = String(decoding: standardError.suffix(GatherFailure.standardErrorBytes), as: UTF8.self)
+            .lowercased()
+        return ["no such file", "not found", "cannot open", "can't cd", "does not exist"].contains(where: said.contains)
+            ? viewAdvice : nil
     }
 
     private static func list(_ paths: [String]) -> String {
