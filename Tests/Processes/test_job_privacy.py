@@ -253,4 +253,4 @@ def test_the_log_of_a_pod_that_submits_jobs_needs_pods(new_cluster):
             assert [word in get(cluster, query, runner) for word in ("42th", "public")] == [False, True]
         assert "42th" in operator.run("logs", "job/submit")
         assert "42th" not in said(runner, "logs", "job/submit") + said(runner, "logs", "submit-0")
-        assert runner.run("logs", "job/plain") == "public\n"
+        assert runner.run("logs", "job/plain") == "[plain-0/main] public\n"
