@@ -39,8 +39,14 @@ def test_a_small_disk_costs_no_result(new_cluster, megabytes, seconds):
         for _ in range(megabytes // 128):
             client.run("scatter", "--index", "16", "--leaf", "head -c 8M /dev/urandom", "--merge", "wc -c")
         assert stored(small) > 0
-        shell(client, f"cd {small.data}; fallocate -l $(($(df --output=avail -m . | tail -1) - 40))M filler")
-        until("the small node has moved its copies", lambda: stored(small) == 0)
+        (small.data / "filler").touch()
+
+        def is_emptied():
+            """The filler takes the room that the node makes, because a node with many copies would otherwise rightly keep some."""
+            shell(client, f"cd {small.data}; fallocate -l $(($(stat -c %s filler) + ($(df --output=avail -m . | tail -1) - 40) * 1048576)) filler")
+            return stored(small) == 0
+
+        until("the small node has moved its copies", is_emptied)
         time.sleep(seconds)
         (small.data / "filler").unlink()
         assert client.run(*CACHED, "--name", "again") == cached and ran(client, "again") == 0
