@@ -36,7 +36,7 @@ public struct CheckpointMachine: Sendable {
     /// The pause between two uploads is this part of the attempt's age, so a short shard risks little of its work.
     private static let agePart: Int = 10
     /// How long an attempt may run without making the file, before it is told so. Its name may be mistyped.
-    private static let patience: TimeSpan = .seconds(60)
+    private static let absenceWarningDelay: TimeSpan = .seconds(60)
 
     private let pace: TimeSpan
     private var stage: Stage = .opening
@@ -128,7 +128,9 @@ public struct CheckpointMachine: Sendable {
 
     /// Reports a problem while a slow attempt has not made the file. Call this regularly.
     public mutating func noteAbsence(of path: String, now: MonotonicTime) {
-        guard !hasSeenFile, !reportsAbsence, !hasEnded, now - beganAt >= CheckpointMachine.patience else { return }
+        guard !hasSeenFile, !reportsAbsence, !hasEnded, now - beganAt >= CheckpointMachine.absenceWarningDelay else {
+            return
+        }
         report.problem =
             "has not made its checkpoint \(path) yet, and would start over: \(CheckpointMachine.absenceAdvice)"
         (reportsAbsence, owesReport) = (true, true)
@@ -137,7 +139,8 @@ public struct CheckpointMachine: Sendable {
     /// The lasting warning for a slow attempt that has ended without ever making the file. One that has succeeded has lost
     /// nothing, so it must have been slower.
     public func warningOfAbsence(of path: String, hasResult: Bool, now: MonotonicTime) -> String? {
-        guard !hasSeenFile, now - beganAt >= (hasResult ? CheckpointMachine.patience : SlowAttempt.threshold) else {
+        guard !hasSeenFile, now - beganAt >= (hasResult ? CheckpointMachine.absenceWarningDelay : SlowAttempt.threshold)
+        else {
             return nil
         }
         return "has ended an attempt without ever making its checkpoint \(path): \(CheckpointMachine.absenceAdvice)"
