@@ -178,9 +178,11 @@ private struct Facts: AccessFacts {
         ] {
             add("see", "", path: path)
         }
-        for path in ["events?follow=1", "logs/p2", "status", "pods"] { add("see", "", path: path) }
+        for path in ["events?follow=1", "logs/p3", "status", "pods"] { add("see", "", path: path) }
         for path in ["snapshot", "snapshot/1/0", "credentials", "%73napshot"] { add("admin", "", path: path) }
         add("report gather", "g", path: "logs/p1")
+        // This pod may submit jobs.
+        add("pods", "", path: "logs/p2")
         add("members", "", path: "problems")
         for id in ["g", "g2"] {
             add("see gather", id, path: "gathers/\(id)")
