@@ -8,6 +8,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+import stand_ins
 from cluster import TIMEOUT, Node, until
 from test_chains import ran
 
@@ -29,7 +30,10 @@ def node(new_cluster):
     own = [line.split(":")[2] for line in Path("/proc/self/cgroup").read_text().splitlines() if ":memory:" in line]
     if not own:
         pytest.skip("needs the memory controller of cgroup v1")
-    cluster = new_cluster(1, "--sandbox=none", "--cores=3", user=pwd.getpwnam("nobody"))
+    # The build may be in a folder that only root can enter.
+    spare = new_cluster(1)
+    programs = stand_ins.copy_programs(spare.programs, spare.directory)
+    cluster = new_cluster(1, "--sandbox=none", "--cores=3", programs=programs, user=pwd.getpwnam("nobody"), directory=spare.directory)
     confined = Confined(cluster, 0)
     confined.flags, confined.group = cluster.nodes[0].flags, Path(f"/sys/fs/cgroup/memory{own[0]}/shared-{os.getpid()}")
     cluster.nodes = [confined]
