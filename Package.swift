@@ -77,7 +77,7 @@ let pods = inFolder(
             name: "coterie-unpack", dependencies: ["CSubordinateUsers"], linkerSettings: [.linkedLibrary("archive")]),
     ])
 
-/// The six patterns: the programs that Coterie supplies as containers.
+/// The programs that Coterie supplies as containers, apart from the root and the leaf of a scatter job.
 let patterns = inFolder(
     "Sources/Patterns",
     [
@@ -108,20 +108,23 @@ let patterns = inFolder(
             dependencies: ["Model", "Wire", "EventLoop", "Transport", "Leases", "Client", "PatternKit"]),
         .target(name: "WorkQueue", dependencies: ["Model", "EventLoop", "Queues", "Protocol", "Client", "PatternKit"]),
         .target(
+            name: "StandingServices",
+            dependencies: ["Model", "Wire", "EventLoop", "Transport", "Protocol", "Client", "PatternKit"]),
+    ])
+
+/// Scatter jobs, in the order in which their data passes: files, shards, the client, the nodes' stores, root and leaf.
+let jobs = inFolder(
+    "Sources/Jobs",
+    [
+        .target(
+            name: "JobFiles",
+            dependencies: ["CCompression", "Model", "Wire", "Security", "EventLoop", "Transport", "ScatterCore"]),
+        .target(name: "ScatterCore", dependencies: ["Model", "Wire", "ScatterJobs"]),
+        .target(
             name: "ScatterClient",
             dependencies: [
                 "Model", "Wire", "Security", "EventLoop", "Scheduling", "ScatterJobs", "Protocol", "Client",
                 "ScatterCore", "JobFiles",
-            ]),
-        .target(name: "ScatterCore", dependencies: ["Model", "Wire", "ScatterJobs"]),
-        .target(
-            name: "JobFiles",
-            dependencies: ["CCompression", "Model", "Wire", "Security", "EventLoop", "Transport", "ScatterCore"]),
-        .target(
-            name: "ScatterGather",
-            dependencies: [
-                "Model", "Wire", "Security", "EventLoop", "Transport", "Scheduling", "ScatterJobs", "Protocol",
-                "Client", "PatternKit", "ScatterClient", "ScatterCore", "JobFiles",
             ]),
         .target(
             name: "JobStores",
@@ -130,8 +133,11 @@ let patterns = inFolder(
                 "Protocol", "NodeCore", "Client", "Replicas", "Pods", "ScatterClient", "ScatterCore", "JobFiles",
             ]),
         .target(
-            name: "StandingServices",
-            dependencies: ["Model", "Wire", "EventLoop", "Transport", "Protocol", "Client", "PatternKit"]),
+            name: "ScatterGather",
+            dependencies: [
+                "Model", "Wire", "Security", "EventLoop", "Transport", "Scheduling", "ScatterJobs", "Protocol",
+                "Client", "PatternKit", "ScatterClient", "ScatterCore", "JobFiles",
+            ]),
     ])
 
 /// What users ask of a cluster, as typed operations for the command line and other programs.
@@ -338,10 +344,14 @@ let tests = [
                     "ScatterCore", "PatternKit", "Sidecar", "Ambassador", "Adapter", "LeaderElection", "WorkQueue",
                     "ScatterGather", "ScatterClient", "ScatterJobs", "StandingServices", "Protocol", "JobCommands",
                 ]),
-            .testTarget(name: "ScatterCoreTests", dependencies: ["Model", "Wire", "ScatterCore", "ScatterJobs"]),
             .testTarget(
                 name: "CentralLogsTests", dependencies: ["Model", "Wire", "Security", "EventLoop", "CentralLogs"]),
+        ]),
+    inFolder(
+        "Tests/Jobs",
+        [
             .testTarget(name: "JobFilesTests", dependencies: ["Model", "Wire", "ScatterCore", "JobFiles"]),
+            .testTarget(name: "ScatterCoreTests", dependencies: ["Model", "Wire", "ScatterCore", "ScatterJobs"]),
         ]),
     inFolder(
         "Tests/Programs",
@@ -398,7 +408,7 @@ func inFolder(_ folder: String, _ targets: [Target]) -> [Target] {
     return targets
 }
 
-let sources = ground + services + cluster + pods + patterns + operations + programs + proof
+let sources = ground + services + cluster + pods + patterns + jobs + operations + programs + proof
 
 /// scripts/lib/swift-build asks for the flags below. Plain `swift build`, editors and packages that depend on this one get
 /// SwiftPM's defaults.
