@@ -57,7 +57,7 @@ struct HardStateFile: Sendable {
             var newest: Copy?
             for copy in 0..<2 {
                 let start = slot * slotBytes + copy * copyOffset
-                guard let found = try decode(Array(bytes[start..<start + RecordFormat.sector])) else { continue }
+                guard let found = try decode(Array(bytes[start..<start + JournalFormat.sector])) else { continue }
                 // Odd sequence numbers belong in slot 0, and even ones in slot 1. Ignore a copy in the wrong slot: the
                 // disk misplaced that write, and may have overwritten a newer copy.
                 guard found.sequence % 2 == (slot == 0 ? 1 : 0) else { continue }
@@ -71,7 +71,7 @@ struct HardStateFile: Sendable {
     }
 
     private static func encode(_ copy: Copy) -> [UInt8] {
-        var writer = ByteWriter(capacity: RecordFormat.sector)
+        var writer = ByteWriter(capacity: JournalFormat.sector)
         writer.u64(magic)
         writer.u32(version)
         writer.u32(0)
@@ -83,7 +83,7 @@ struct HardStateFile: Sendable {
         writer.u64(copy.identity.cluster)
         writer.nodeID(copy.identity.node)
         writer.u64(copy.lastSegment)
-        writer.raw(repeatElement(0, count: RecordFormat.sector - writer.count))
+        writer.raw(repeatElement(0, count: JournalFormat.sector - writer.count))
         writer.patch(
             u32: CRC32C.checksum(writer.bytes[16...], continuing: CRC32C.checksum(writer.bytes[..<12])), at: 12)
         return writer.bytes

@@ -53,10 +53,10 @@ extension Journal {
     private static func writeSalvaged(
         _ disk: any Disk, _ options: JournalOptions, serial: UInt64, _ log: RecoveredLog
     ) throws(DiskError) {
-        var bytes = RecordFormat.sector + RecordFormat.recordBytes(payload: RecordFormat.markPayloadBytes)
-        for entry in log.entries { bytes += RecordFormat.recordBytes(payload: entry.payload.count) }
+        var bytes = JournalFormat.sector + JournalFormat.recordBytes(payload: JournalFormat.markPayloadBytes)
+        for entry in log.entries { bytes += JournalFormat.recordBytes(payload: entry.payload.count) }
         let size = max(
-            options.segmentBytes, (bytes + RecordFormat.sector - 1) / RecordFormat.sector * RecordFormat.sector)
+            options.segmentBytes, (bytes + JournalFormat.sector - 1) / JournalFormat.sector * JournalFormat.sector)
         var image: [UInt8] = []
         image.reserveCapacity(bytes)
         SegmentHeader(
@@ -64,8 +64,8 @@ extension Journal {
         )
         .encode(into: &image)
         var encoder = BatchEncoder(
-            seed: RecordFormat.seed(serial: serial), batch: 1, offset: RecordFormat.sector,
-            chain: RecordFormat.chainStart(previous: 0, serial: serial), image: image)
+            seed: JournalFormat.seed(serial: serial), batch: 1, offset: JournalFormat.sector,
+            chain: JournalFormat.chainStart(previous: 0, serial: serial), image: image)
         for entry in log.entries {
             encoder.record(
                 .entry, kind: entry.kind.rawValue, index: entry.index, term: entry.term, payload: entry.payload)
@@ -92,17 +92,17 @@ extension Journal {
     private static func setAside(_ disk: any Disk, below firstSerial: UInt64) throws(DiskError) {
         var changed = false
         for name in try disk.list().sorted() {
-            if let parsed = RecordFormat.parseSegmentName(name), parsed.serial < firstSerial {
+            if let parsed = JournalFormat.parseSegmentName(name), parsed.serial < firstSerial {
                 try disk.rename(name, to: setAsideName(name))
                 changed = true
             } else if name == salvageName {
                 // If the recovery record names the serial of this temporary segment, the segment is complete and gets
                 // its final name. Otherwise the file is left over from an earlier recovery, and is deleted.
                 let file = try disk.open(name, .readOnly)
-                let sector = try disk.read(file, at: 0, count: RecordFormat.sector)
+                let sector = try disk.read(file, at: 0, count: JournalFormat.sector)
                 disk.close(file)
                 if let header = try? SegmentHeader(decoding: sector), header.serial == firstSerial {
-                    try disk.rename(name, to: RecordFormat.segmentName(serial: firstSerial, base: header.base.index))
+                    try disk.rename(name, to: JournalFormat.segmentName(serial: firstSerial, base: header.base.index))
                 } else {
                     try disk.remove(name)
                 }

@@ -1,5 +1,5 @@
 // The central file of the module: opens the journal, appends batches to its segments, and retires old segments. The
-// other files read it back (JournalLoader, SegmentScanner, LogReplay), define its bytes (RecordFormat, HardStateFile,
+// other files read it back (JournalLoader, SegmentScanner, LogReplay), define its bytes (JournalFormat, HardStateFile,
 // RecoveryRecord) and repair it (Journal+Salvage). `docs/internals/storage.md` describes the format and the rules of recovery.
 import Consensus
 import Model
@@ -177,7 +177,7 @@ public struct Journal: Sendable {
             let bytes: Int = loaded.isTailCutShort ? tail.usedBytes : last.bytes
             active = ActiveSegment(
                 file: try disk.open(last.name, .readWrite), serial: last.serial,
-                seed: RecordFormat.seed(serial: last.serial),
+                seed: JournalFormat.seed(serial: last.serial),
                 bytes: bytes, offset: tail.usedBytes, batches: tail.batches, dirtyThrough: tail.usedBytes)
         }
     }
@@ -267,8 +267,8 @@ public struct Journal: Sendable {
 
     private mutating func writeLog(_ requests: [PersistRequest], _ after: TermRuns) throws(JournalError) {
         let bytes = batchBytes(requests)
-        guard bytes <= RecordFormat.maxBatchBytes else {
-            throw .tooLarge(bytes: bytes, limit: RecordFormat.maxBatchBytes)
+        guard bytes <= JournalFormat.maxBatchBytes else {
+            throw .tooLarge(bytes: bytes, limit: JournalFormat.maxBatchBytes)
         }
         if let current = active, current.offset + bytes <= current.bytes {
             try guarded { journal throws(DiskError) in try journal.appendBatch(requests, after, to: current) }
@@ -281,11 +281,11 @@ public struct Journal: Sendable {
     }
 
     private func batchBytes(_ requests: [PersistRequest]) -> Int {
-        var bytes = RecordFormat.recordBytes(payload: RecordFormat.markPayloadBytes)
+        var bytes = JournalFormat.recordBytes(payload: JournalFormat.markPayloadBytes)
         for request in requests {
-            if request.reset != nil { bytes += RecordFormat.headerBytes }
-            if request.truncateFrom != nil { bytes += RecordFormat.headerBytes }
-            for entry in request.entries { bytes += RecordFormat.recordBytes(payload: entry.payload.count) }
+            if request.reset != nil { bytes += JournalFormat.headerBytes }
+            if request.truncateFrom != nil { bytes += JournalFormat.headerBytes }
+            for entry in request.entries { bytes += JournalFormat.recordBytes(payload: entry.payload.count) }
         }
         return bytes
     }
@@ -328,26 +328,26 @@ public struct Journal: Sendable {
     private mutating func roll(_ requests: [PersistRequest], _ after: TermRuns, bytes: Int) throws(JournalError) {
         let needed = max(
             options.segmentBytes,
-            (RecordFormat.sector + bytes + RecordFormat.sector - 1) / RecordFormat.sector * RecordFormat.sector)
+            (JournalFormat.sector + bytes + JournalFormat.sector - 1) / JournalFormat.sector * JournalFormat.sector)
         try guarded { journal throws(DiskError) in
             let index = try journal.readySpare(bytes: needed)
             let spare = journal.spares[index]
             let serial = journal.nextSerial
-            let seed = RecordFormat.seed(serial: serial)
+            let seed = JournalFormat.seed(serial: serial)
             let header = SegmentHeader(
                 serial: serial, identity: journal.options.identity, base: journal.terms.last,
                 previousChain: journal.chain,
                 bytes: UInt32(clamping: spare.bytes))
             var image: [UInt8] = []
-            image.reserveCapacity(RecordFormat.sector + bytes)
+            image.reserveCapacity(JournalFormat.sector + bytes)
             header.encode(into: &image)
             var encoder = BatchEncoder(
-                seed: seed, batch: 1, offset: RecordFormat.sector,
-                chain: RecordFormat.chainStart(previous: journal.chain, serial: serial), image: image)
+                seed: seed, batch: 1, offset: JournalFormat.sector,
+                chain: JournalFormat.chainStart(previous: journal.chain, serial: serial), image: image)
             journal.encode(requests, last: after.last, with: &encoder)
             journal.spares[index].spoil()
             let file = try journal.disk.open(spare.name, .readWrite)
-            let name = RecordFormat.segmentName(serial: serial, base: header.base.index)
+            let name = JournalFormat.segmentName(serial: serial, base: header.base.index)
             do throws(DiskError) {
                 try journal.disk.write(file, at: 0, encoder.image)
                 try journal.disk.sync(file)

@@ -28,10 +28,10 @@ extension Journal {
         do throws(DiskError) {
             let names = try disk.list().sorted()
             if case .valid(let copy) = try? HardStateFile.read(disk, names: names) { return copy.identity }
-            for name in names where RecordFormat.parseSegmentName(name) != nil {
+            for name in names where JournalFormat.parseSegmentName(name) != nil {
                 let file = try disk.open(name, .readOnly)
                 defer { disk.close(file) }
-                let sector = try disk.read(file, at: 0, count: RecordFormat.sector)
+                let sector = try disk.read(file, at: 0, count: JournalFormat.sector)
                 if let header = try? SegmentHeader(decoding: sector) { return header.identity }
             }
             return nil

@@ -59,7 +59,7 @@ struct LoadedJournal {
         for name in names {
             let isSetAside = name.hasPrefix(Journal.setAsidePrefix)
             let original = isSetAside ? "segment-" + name.dropFirst(Journal.setAsidePrefix.count) : name
-            guard let parsed = RecordFormat.parseSegmentName(original) else { continue }
+            guard let parsed = JournalFormat.parseSegmentName(original) else { continue }
             loaded.highestSerial = max(loaded.highestSerial, parsed.serial)
             if isSetAside || parsed.serial < first {
                 loaded.report.setAside.append(name)
@@ -95,7 +95,7 @@ struct LoadedJournal {
         do throws(SegmentHeader.Failure) { header = try SegmentHeader(decoding: bytes) } catch {
             switch error {
             case .version(let version):
-                throw .unusable(file: name, why: "format version \(version) is not \(RecordFormat.version)")
+                throw .unusable(file: name, why: "format version \(version) is not \(JournalFormat.version)")
             case .damaged: return nil
             }
         }
@@ -114,7 +114,7 @@ struct LoadedJournal {
         do throws(DiskError) {
             let file = try disk.open(name, .readOnly)
             defer { disk.close(file) }
-            bytes = try disk.readWhole(file, limit: RecordFormat.maxBatchBytes + 2 * RecordFormat.sector)
+            bytes = try disk.readWhole(file, limit: JournalFormat.maxBatchBytes + 2 * JournalFormat.sector)
         } catch {
             throw .failed(error)
         }
@@ -130,7 +130,7 @@ struct LoadedJournal {
         var entry = JournalReport.Segment(
             name: name, serial: serial, bytes: bytes.count, usedBytes: 0, entries: 0, batches: 0)
         let scanner = SegmentScanner(bytes: bytes, serial: serial, isLast: isLast, isCutShort: isCutShort)
-        let chain = header.map { RecordFormat.chainStart(previous: $0.previousChain, serial: serial) }
+        let chain = header.map { JournalFormat.chainStart(previous: $0.previousChain, serial: serial) }
         var replay = self.replay
         var wasReset = false
         let scan = scanner.scan(chain: chain) { event in

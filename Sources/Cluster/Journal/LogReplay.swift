@@ -40,7 +40,7 @@ struct LogReplay {
     var isEndDoubtful: Bool { cutOff.contains { $0 >= last } }
 
     private mutating func noteCommit(_ payload: [UInt8]) {
-        guard payload.count == RecordFormat.markPayloadBytes else { return }
+        guard payload.count == JournalFormat.markPayloadBytes else { return }
         commit = max(commit, payload.withUnsafeBytes { $0.u64(8) })
     }
 

@@ -35,12 +35,12 @@ struct RecoveryRecord: Hashable, Sendable {
         do throws(DiskError) {
             let file = try disk.open(name, .readOnly)
             defer { disk.close(file) }
-            bytes = try disk.read(file, at: 0, count: 2 * RecordFormat.sector)
+            bytes = try disk.read(file, at: 0, count: 2 * JournalFormat.sector)
         } catch {
             throw .failed(error)
         }
-        for start in [0, RecordFormat.sector] where bytes.count >= start + RecordFormat.sector {
-            if let found = try decode(Array(bytes[start..<start + RecordFormat.sector])) { return .valid(found) }
+        for start in [0, JournalFormat.sector] where bytes.count >= start + JournalFormat.sector {
+            if let found = try decode(Array(bytes[start..<start + JournalFormat.sector])) { return .valid(found) }
         }
         return .damaged
     }
@@ -61,7 +61,7 @@ struct RecoveryRecord: Hashable, Sendable {
     }
 
     private var encoded: [UInt8] {
-        var writer = ByteWriter(capacity: RecordFormat.sector)
+        var writer = ByteWriter(capacity: JournalFormat.sector)
         writer.u64(RecoveryRecord.magic)
         writer.u32(RecoveryRecord.version)
         writer.u32(0)
@@ -72,7 +72,7 @@ struct RecoveryRecord: Hashable, Sendable {
         writer.u64(firstSerial)
         writer.u64(identity.cluster)
         writer.nodeID(identity.node)
-        writer.raw(repeatElement(0, count: RecordFormat.sector - writer.count))
+        writer.raw(repeatElement(0, count: JournalFormat.sector - writer.count))
         writer.patch(
             u32: CRC32C.checksum(writer.bytes[16...], continuing: CRC32C.checksum(writer.bytes[..<12])), at: 12)
         return writer.bytes

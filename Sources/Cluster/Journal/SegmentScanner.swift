@@ -55,7 +55,7 @@ struct SegmentScanner {
     init(bytes: [UInt8], serial: UInt64, isLast: Bool, isCutShort: Bool = false) {
         self.isCutShort = isCutShort
         self.bytes = bytes
-        seed = RecordFormat.seed(serial: serial)
+        seed = JournalFormat.seed(serial: serial)
         self.isLast = isLast
     }
 
@@ -72,9 +72,9 @@ struct SegmentScanner {
     }
 
     private func scan(_ b: UnsafeRawBufferPointer, _ startChain: UInt32?, _ visit: (ScanEvent) -> Void) -> SegmentScan {
-        var result = SegmentScan(usedBytes: RecordFormat.sector, chain: startChain ?? 0, batches: 0)
+        var result = SegmentScan(usedBytes: JournalFormat.sector, chain: startChain ?? 0, batches: 0)
         var chain = startChain
-        var offset = RecordFormat.sector
+        var offset = JournalFormat.sector
         var batchStart = offset
         var expectedBatch: UInt32 = 1
         /// The number of the last batch that was found at the offset which its mark stores.
@@ -85,7 +85,7 @@ struct SegmentScanner {
             case .end:
                 return result
             case .record(let header):
-                let start = offset + RecordFormat.headerBytes
+                let start = offset + JournalFormat.headerBytes
                 let payload = Array(b[start..<start + header.payloadLength])
                 batch.append(ScannedRecord(header: header, payload: payload, offset: offset))
                 offset += header.recordBytes
@@ -139,13 +139,13 @@ struct SegmentScanner {
     }
 
     private func commitHint(_ payload: [UInt8]) -> UInt64 {
-        guard payload.count == RecordFormat.markPayloadBytes else { return 0 }
+        guard payload.count == JournalFormat.markPayloadBytes else { return 0 }
         return payload.withUnsafeBytes { $0.u64(8) }
     }
 
     /// The offset at which the batch of this mark was written.
     private func batchBegin(_ payload: [UInt8]) -> Int? {
-        guard payload.count == RecordFormat.markPayloadBytes else { return nil }
+        guard payload.count == JournalFormat.markPayloadBytes else { return nil }
         return Int(payload.withUnsafeBytes { $0.u32(0) })
     }
 
@@ -153,13 +153,13 @@ struct SegmentScanner {
         -> Step
     {
         let room = b.count - offset
-        if room < RecordFormat.headerBytes
-            || isZero(UnsafeRawBufferPointer(rebasing: b[offset..<offset + RecordFormat.headerBytes]))
+        if room < JournalFormat.headerBytes
+            || isZero(UnsafeRawBufferPointer(rebasing: b[offset..<offset + JournalFormat.headerBytes]))
         {
             if inBatch { return .bad(reason: "a batch without its end", header: nil) }
             // A remainder of the file that is shorter than a header cannot hold a record, so nothing is missing there
             // unless the file was cut short.
-            if room < RecordFormat.headerBytes && isCutShort {
+            if room < JournalFormat.headerBytes && isCutShort {
                 return .bad(reason: "the file is cut short", header: nil)
             }
             return firstNonzero(b, from: offset) == nil ? .end : .bad(reason: "a hole", header: nil)
@@ -175,14 +175,14 @@ struct SegmentScanner {
             }
         }
         guard header.recordBytes <= room else { return .bad(reason: "length", header: nil) }
-        let start = offset + RecordFormat.headerBytes
+        let start = offset + JournalFormat.headerBytes
         guard
             CRC32C.checksum(UnsafeRawBufferPointer(rebasing: b[start..<start + header.payloadLength]))
                 == header.payloadCRC
         else {
             return .bad(reason: "payload checksum", header: header)
         }
-        if header.type == .mark && header.payloadLength != RecordFormat.markPayloadBytes {
+        if header.type == .mark && header.payloadLength != JournalFormat.markPayloadBytes {
             return .bad(reason: "mark", header: nil)
         }
         if header.type == .entry && LogEntry.Kind(rawValue: header.kind) == nil {
@@ -194,7 +194,7 @@ struct SegmentScanner {
     /// The offset of the next valid header that belongs to a later batch than `batch`.
     private func nextHeader(_ b: UnsafeRawBufferPointer, from start: Int, behind batch: UInt32 = 0) -> Int? {
         var offset = start
-        while offset + RecordFormat.headerBytes <= b.count {
+        while offset + JournalFormat.headerBytes <= b.count {
             // Skip zeros quickly, because most of the searched bytes are zero.
             if b.loadUnaligned(fromByteOffset: offset, as: UInt64.self) == 0 {
                 guard let nonzero = firstNonzero(b, from: offset) else { return nil }
@@ -217,7 +217,7 @@ struct SegmentScanner {
         // whose start was lost by damage cannot be checked.
         guard isLast, batch > 1, batchStart >= 0 else { return false }
         // A crash does not shorten a file.
-        if isCutShort && b.count - offset < RecordFormat.headerBytes { return false }
+        if isCutShort && b.count - offset < JournalFormat.headerBytes { return false }
         var mark: (offset: Int, header: RecordHeader)?
         var search = offset
         while let found = nextHeader(b, from: search), let header = RecordHeader(b, at: found, seed: seed) {
@@ -227,8 +227,8 @@ struct SegmentScanner {
         }
         if let mark, mark.offset + mark.header.recordBytes <= b.count {
             let end = mark.offset + mark.header.recordBytes
-            let payload = UnsafeRawBufferPointer(rebasing: b[mark.offset + RecordFormat.headerBytes..<end])
-            if payload.count == RecordFormat.markPayloadBytes, CRC32C.checksum(payload) == mark.header.payloadCRC {
+            let payload = UnsafeRawBufferPointer(rebasing: b[mark.offset + JournalFormat.headerBytes..<end])
+            if payload.count == JournalFormat.markPayloadBytes, CRC32C.checksum(payload) == mark.header.payloadCRC {
                 let zeros = zeroSectors(
                     UnsafeRawBufferPointer(rebasing: b[batchStart..<end]), at: batchStart, ignoringLast: false)
                 return zeros > Int(payload.u32(4))
@@ -237,11 +237,11 @@ struct SegmentScanner {
         // The mark is unreadable too, so its count of zero sectors is not available. Then the batch is torn only if the
         // unreadable record overlaps a sector that is still all zero.
         let length =
-            bad.map { min($0.recordBytes, b.count - offset) } ?? min(RecordFormat.headerBytes, b.count - offset)
+            bad.map { min($0.recordBytes, b.count - offset) } ?? min(JournalFormat.headerBytes, b.count - offset)
         var position = offset
         while position < offset + length {
-            let sectorEnd = min((position / RecordFormat.sector + 1) * RecordFormat.sector, b.count)
-            let sectorStart = max(position / RecordFormat.sector * RecordFormat.sector, batchStart)
+            let sectorEnd = min((position / JournalFormat.sector + 1) * JournalFormat.sector, b.count)
+            let sectorStart = max(position / JournalFormat.sector * JournalFormat.sector, batchStart)
             if isZero(UnsafeRawBufferPointer(rebasing: b[sectorStart..<sectorEnd])) { return true }
             position = sectorEnd
         }

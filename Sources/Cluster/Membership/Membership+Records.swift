@@ -131,7 +131,7 @@ extension Membership {
     }
 
     private mutating func insert(_ record: AliveRecord, now: MonotonicTime) {
-        let member = Member(
+        let member = GossipMember(
             id: record.id, name: record.name, address: record.address, incarnation: record.incarnation,
             tags: Dictionary(record.tags.map { ($0.key, $0.value) }) { first, _ in first }, meta: record.meta,
             version: record.version)
@@ -146,7 +146,7 @@ extension Membership {
 
     /// Replaces a peer's record. Ends its suspicion, drops any evidence that its process ended, and updates the digest
     /// and the number of present members.
-    mutating func replace(_ index: Int, with member: Member, now: MonotonicTime) {
+    mutating func replace(_ index: Int, with member: GossipMember, now: MonotonicTime) {
         let old = peers[index].member
         if old.state.isPresent {
             digest ^= Membership.digestPart(old.id.short, old.incarnation)

@@ -126,7 +126,7 @@ extension Membership {
     /// Position of a datagram's kind, after version, cluster, from, to, digest and health.
     static let kindOffset = 1 + 4 + 8 + 8 + 8 + 1
 
-    private func statements(about member: Member) -> [Record] {
+    private func statements(about member: GossipMember) -> [Record] {
         let short = member.id.short
         switch member.state {
         case .alive: return [.alive(AliveRecord(member))]

@@ -109,7 +109,7 @@ public struct Membership: Sendable {
     public let options: MembershipOptions
     let cluster: UInt32
     /// The record of this node.
-    var me: Member
+    var me: GossipMember
     var phase = Phase.active
     var generator: SeededGenerator
     /// All other members, sorted by short id (the first 64 bits of the id), which is the key.
@@ -170,7 +170,7 @@ public struct Membership: Sendable {
         self.options = options
         self.cluster = clusterHash(cluster)
         self.generator = generator
-        me = Member(
+        me = GossipMember(
             id: id, name: name, address: address, incarnation: incarnation, tags: tags, meta: meta, version: version)
         lastGossip = now
         viewChanged = now
@@ -235,7 +235,7 @@ public struct Membership: Sendable {
 
     /// All known members by ascending id, this node included. Dead and departed members stay listed until they
     /// are forgotten.
-    public var members: [Member] {
+    public var members: [GossipMember] {
         var all = peers.map(\.member)
         all.insert(me, at: slot(of: me.id.short))
         return all
@@ -248,7 +248,7 @@ public struct Membership: Sendable {
         return peer.member.address
     }
 
-    public func member(_ id: NodeID) -> Member? {
+    public func member(_ id: NodeID) -> GossipMember? {
         if id == me.id { return me }
         guard let peer = peer(id.short), peer.member.id == id else { return nil }
         return peer.member
@@ -295,7 +295,7 @@ public struct Membership: Sendable {
         TimeSpan(nanoseconds: Int64.random(in: 0..<max(1, span.nanoseconds), using: &generator))
     }
 
-    mutating func emit(_ kind: MemberEvent.Kind, _ member: Member) {
+    mutating func emit(_ kind: MemberEvent.Kind, _ member: GossipMember) {
         effects.append(.event(MemberEvent(kind: kind, member: member)))
     }
 

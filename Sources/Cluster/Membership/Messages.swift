@@ -48,7 +48,7 @@ struct AliveRecord: Hashable, Sendable {
     var meta: [UInt8]
     var version: String
 
-    init(_ member: Member) {
+    init(_ member: GossipMember) {
         id = member.id
         incarnation = member.incarnation
         name = member.name
@@ -210,7 +210,7 @@ enum Codec {
         let meta = try body.array(max: Membership.metaBytes)
         let version = try body.string(max: versionBytes)
         return AliveRecord(
-            Member(
+            GossipMember(
                 id: id, name: name, address: address, incarnation: incarnation, tags: tags, meta: meta, version: version
             ))
     }

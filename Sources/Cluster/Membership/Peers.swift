@@ -4,7 +4,7 @@ import Model
 extension Membership {
     /// Another member, and what this node has observed of it.
     struct Peer: Sendable {
-        var member: Member
+        var member: GossipMember
         var changed: MonotonicTime
         var suspicion: Suspicion?
         var proof: Proof?

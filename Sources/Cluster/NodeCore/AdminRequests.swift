@@ -119,7 +119,7 @@ extension NodeCore {
     private func memberID(_ name: String, _ namesake: Namesake = .present) -> NodeID? {
         let configured = raft?.configuration.members ?? []
         if let id = configured.first(where: { $0.description == name }) { return id }
-        func rank(_ member: Member) -> Int {
+        func rank(_ member: GossipMember) -> Int {
             let isThere = member.state.isPresent
             let isConfigured = configured.contains(member.id)
             return switch namesake {

@@ -299,7 +299,7 @@ extension NodeCore {
 
     private func rtt(_ a: String, _ b: String) -> Result<JSONValue, CoterieError> {
         let members = membership.members
-        func find(_ name: String) -> Member? { members.first { $0.name == name || $0.id.description == name } }
+        func find(_ name: String) -> GossipMember? { members.first { $0.name == name || $0.id.description == name } }
         guard let first = find(a) else { return .failure(CoterieError(.notFound, "there is no member \(a)")) }
         guard let second = find(b) else { return .failure(CoterieError(.notFound, "there is no member \(b)")) }
         // Each node knows only the round trips of its own pings.

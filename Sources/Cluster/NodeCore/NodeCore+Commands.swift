@@ -257,7 +257,7 @@ extension NodeCore {
             if case .failure(let error) = response, error.code == .noLeader { raftInput(.peerDoubted(from)) }
             if !answerAdminRequest(id, response) { try router.receive(response, for: id, now: now) }
         case .forwardCancel:
-            var key = CommandKey(session: try SessionID(decoding: &reader), sequence: try reader.varint())
+            var key = CommandIdentity(session: try SessionID(decoding: &reader), sequence: try reader.varint())
             if !reader.isAtEnd { key.fingerprint = try reader.u64() }
             router.cancel(key, from: from, id)
         case .readIndex:

@@ -3,7 +3,7 @@ import Membership
 import Model
 import Scheduling
 
-extension Member {
+extension GossipMember {
     var workerImage: String? { tags[ContainerWorkers.imageTag] }
     var runsPods: Bool { tags[ContainerWorkers.memberTag] == nil }
 }
@@ -51,7 +51,7 @@ extension Reconciler {
         return hasEnded(id, view) ? .zero : view.options.silentNodeGrace
     }
 
-    mutating func noteImages(of members: [Member], now: MonotonicTime) {
+    mutating func noteImages(of members: [GossipMember], now: MonotonicTime) {
         let images: Set<String> = Set(members.filter { $0.state != .left }.compactMap(\.workerImage))
         imagesSince = Dictionary(uniqueKeysWithValues: images.map { ($0, imagesSince[$0] ?? now) })
     }

@@ -8,7 +8,7 @@ extension NodeCore {
     /// The addresses of the nodes that are down or out of reach, each with the pods that still wait for that node. Any
     /// other pod that ran there has been given up.
     public var downNodes: [SocketAddress: [String]] {
-        let members: [Member] = membership.members
+        let members: [GossipMember] = membership.members
         // A node that was reset returns as another member at the same address.
         let present = Set(members.filter { $0.state.isPresent && !isOutOfReach($0.id) }.map(\.address))
         var nodes: [SocketAddress: [String]] = [:]

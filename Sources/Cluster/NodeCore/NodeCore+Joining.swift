@@ -29,7 +29,7 @@ extension NodeCore {
 
     /// Ends this node if the member belongs to a later history: the cluster was recovered without this node, so its
     /// data was given up.
-    mutating func compareHistory(with member: Member) {
+    mutating func compareHistory(with member: GossipMember) {
         guard raft != nil, member.state.isPresent, let other = GossipMeta(decoding: member.meta),
             other.state == .member,
             other.lineage.epoch > lineage.epoch
@@ -143,7 +143,7 @@ extension NodeCore {
 
     /// Tells a removed node that it was removed, when gossip sees that node again. This is needed for learners, which
     /// send no Raft messages that could be refused.
-    mutating func refuseIfRemoved(_ member: Member) {
+    mutating func refuseIfRemoved(_ member: GossipMember) {
         guard member.id != options.id, member.state == .alive, state.scheduling.isRetired(member.id),
             raft?.configuration.members.contains(member.id) == false,
             GossipMeta(decoding: member.meta)?.lineage == lineage

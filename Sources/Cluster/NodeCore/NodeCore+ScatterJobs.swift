@@ -46,7 +46,7 @@ public struct ContentView: Sendable {
 }
 
 extension ScatterNode {
-    init(_ view: NodeView, member: Member?) {
+    init(_ view: NodeView, member: GossipMember?) {
         // Worker nodes count as separate machines even on one host, because a batch system gives each worker its own
         // cores.
         let hasOwnCores: Bool = member.flatMap { GossipMeta(decoding: $0.meta) }?.role == .worker
@@ -82,11 +82,11 @@ extension NodeCore {
             node.capacity = meta?.capacity ?? ResourceAmounts()
             nodes.append(node)
         }
-        let members: [Member] = membership.members
+        let members: [GossipMember] = membership.members
         let configured: [NodeID] = raft?.configuration.members ?? []
         // The address of a container goes to any other as soon as it has ended.
         let keepsAddresses: Bool = !options.hasContainerWorkers
-        func isReplaced(_ peer: Member) -> Bool {
+        func isReplaced(_ peer: GossipMember) -> Bool {
             !peer.state.isPresent
                 && members.contains {
                     $0.state.isPresent && ($0.name == peer.name || $0.address == peer.address && keepsAddresses)

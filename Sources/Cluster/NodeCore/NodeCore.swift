@@ -125,7 +125,7 @@ public struct NodeCore: Sendable {
             options: options.membership, id: options.id, name: options.name, address: options.address,
             tags: options.tags,
             meta: gossipMeta.encoded, version: options.version, cluster: options.cluster,
-            incarnation: options.startCounter << Member.changeBits, generator: generator.fork(), now: now)
+            incarnation: options.startCounter << GossipMember.changeBits, generator: generator.fork(), now: now)
         if let bytes = recovery.state {
             do { state = try ReplicatedState(decoding: bytes, highestLevel: options.highestLevel) } catch {
                 throw CoterieError(

@@ -24,7 +24,7 @@ public enum Ailment: UInt8, Sendable {
     }
 }
 
-extension Member {
+extension GossipMember {
     var ailment: Ailment? { state.isPresent ? GossipMeta(decoding: meta)?.ailment : nil }
 
     /// The text that follows "node NAME is unhealthy:" if the node accepts no connections.

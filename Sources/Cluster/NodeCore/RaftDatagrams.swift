@@ -61,7 +61,7 @@ struct RaftDatagrams: Sendable {
     private var addresses: [NodeID: (address: SocketAddress, doubtedUntil: MonotonicTime)] = [:]
 
     mutating func memberChanged(_ event: MemberEvent, now: MonotonicTime) {
-        let member: Member = event.member
+        let member: GossipMember = event.member
         guard event.kind != .reaped else { return addresses[member.id] = nil }
         guard let known = addresses[member.id] else { return addresses[member.id] = (member.address, .zero) }
         if known.address != member.address { addresses[member.id] = (member.address, now + RaftDatagrams.moveMemory) }

@@ -139,7 +139,7 @@ extension Reconciler {
     private func leasedLeaves(_ pods: [PodRecord], of id: NodeID, _ view: View, immovable: inout Set<UInt64>)
         -> [PodRecord]
     {
-        let member: Member? = view.membership.member(id)
+        let member: GossipMember? = view.membership.member(id)
         let seemsEnded: Bool = havePodsEnded(on: id, view)
         // Between hosts, a firewall that refuses connections looks like an agent that has ended with its pods. So a
         // movable leaf keeps its pod until its lease expires. An immovable leaf loses it, or the job could never go on.
@@ -167,7 +167,7 @@ extension Reconciler {
     }
 
     /// How long the pods of a member that is down stay with it.
-    private func timeout(with member: Member?, _ id: NodeID, _ pods: [PodRecord]) -> TimeSpan {
+    private func timeout(with member: GossipMember?, _ id: NodeID, _ pods: [PodRecord]) -> TimeSpan {
         let isKnownToEnd = ended.contains(id) || member?.state == .left
         // Also treat the agent as ended if its host refused connections shortly before gossip declared it dead. A
         // restarting agent may already be listening again by then, so no later refusal would show that the old process
@@ -181,7 +181,7 @@ extension Reconciler {
         return (pods.map(\.spec.terminationGracePeriod).max() ?? .zero) + Reconciler.stopTimeout
     }
 
-    private func keepsPods(_ member: Member?) -> Bool {
+    private func keepsPods(_ member: GossipMember?) -> Bool {
         member.flatMap { GossipMeta(decoding: $0.meta) }?.keepsPods ?? false
     }
 

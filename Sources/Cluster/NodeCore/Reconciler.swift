@@ -118,7 +118,7 @@ struct Reconciler: Sendable {
 
     /// Records that the stream to this member broke, and that its host refuses a new one. So the member's clients have
     /// lost their connections too.
-    mutating func connectionsEnded(of member: Member, now: MonotonicTime) {
+    mutating func connectionsEnded(of member: GossipMember, now: MonotonicTime) {
         if member.state.isPresent { refusedAt[member.id] = now }
         guard let run = GossipMeta(decoding: member.meta)?.connectionRun, run > 0 else { return }
         endedHolders.append(ConnectionHolders(run: run))
@@ -250,7 +250,7 @@ struct Reconciler: Sendable {
         return plan
     }
 
-    private func mayJoin(_ member: Member, _ view: View) -> Bool {
+    private func mayJoin(_ member: GossipMember, _ view: View) -> Bool {
         guard !view.scheduling.isRetired(member.id), let meta = GossipMeta(decoding: member.meta),
             meta.level >= view.levelToJoin
         else { return false }

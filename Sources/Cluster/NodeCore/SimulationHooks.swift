@@ -143,7 +143,7 @@ extension NodeCore {
 /// A node's view of its cluster, and the number of effects that its driver has not taken yet.
 package struct Beliefs: Hashable, Sendable {
     var pendingEffects: Int
-    var members: [Member]
+    var members: [GossipMember]
     var term: UInt64
     var leader: NodeID?
     var commitIndex: UInt64

@@ -22,7 +22,7 @@ struct Traces: Sendable {
 
     /// A command that a client has given to this node.
     private struct Owned: Sendable {
-        var key: CommandKey
+        var key: CommandIdentity
         var request: RequestID
         var action: String
         var arrived: MonotonicTime
@@ -49,7 +49,7 @@ struct Traces: Sendable {
 
     /// The commands of each connection that has asked for traces, oldest first.
     private var connections: [UInt64: [Owned]] = [:]
-    private var led: [CommandKey: Led] = [:]
+    private var led: [CommandIdentity: Led] = [:]
 
     /// Whether any tracing is active. Checked for every command.
     var isOn: Bool { !connections.isEmpty || !led.isEmpty }
@@ -67,7 +67,7 @@ struct Traces: Sendable {
 
     mutating func arrived(_ command: ClientCommand, _ id: RequestID, now: MonotonicTime) {
         guard let known = connections[id.connection], known.count < Traces.commandLimit else { return }
-        let key = CommandKey(command)
+        let key = CommandIdentity(command)
         let action = AuditFact.action(of: command.command)
         connections[id.connection]?.append(Owned(key: key, request: id, action: action, arrived: now))
         follow(key, for: nil, now: now)
@@ -75,7 +75,7 @@ struct Traces: Sendable {
 
     /// Records that a command was forwarded. Returns true if the command is traced, so that the leader must be asked
     /// for its measurements.
-    mutating func sent(_ key: CommandKey, to leader: NodeID, now: MonotonicTime) -> Bool {
+    mutating func sent(_ key: CommandIdentity, to leader: NodeID, now: MonotonicTime) -> Bool {
         guard let (connection, place) = find({ $0.key == key }) else { return false }
         led[key] = nil
         connections[connection]?[place].sent = now
@@ -91,7 +91,7 @@ struct Traces: Sendable {
         connections[id.connection]?[place].answered = now
     }
 
-    mutating func note(_ course: Course, of key: CommandKey) {
+    mutating func note(_ course: Course, of key: CommandIdentity) {
         guard let (connection, place) = find({ $0.key == key }) else { return }
         connections[connection]?[place].course = course
     }
@@ -126,7 +126,7 @@ struct Traces: Sendable {
 
     // MARK: - At the leader
 
-    mutating func follow(_ key: CommandKey, for asker: NodeID?, now: MonotonicTime) {
+    mutating func follow(_ key: CommandIdentity, for asker: NodeID?, now: MonotonicTime) {
         // Clear the table when it is full, because commands that never reach a log entry here are never removed from
         // it.
         if led.count >= Traces.ledLimit { led = [:] }
@@ -135,9 +135,9 @@ struct Traces: Sendable {
 
     mutating func proposed(_ commands: [ClientCommand], _ index: UInt64, now: MonotonicTime) {
         guard !led.isEmpty else { return }
-        for command in commands where led[CommandKey(command)] != nil {
-            led[CommandKey(command)]?.index = index
-            led[CommandKey(command)]?.proposed = now
+        for command in commands where led[CommandIdentity(command)] != nil {
+            led[CommandIdentity(command)]?.index = index
+            led[CommandIdentity(command)]?.proposed = now
         }
     }
 
@@ -148,8 +148,10 @@ struct Traces: Sendable {
     }
 
     /// Completes the traces of the committed commands. Returns those that other nodes have asked for.
-    mutating func committed(through index: UInt64, now: MonotonicTime) -> [(key: CommandKey, Course, asker: NodeID)] {
-        var answers: [(CommandKey, Course, NodeID)] = []
+    mutating func committed(through index: UInt64, now: MonotonicTime) -> [(
+        key: CommandIdentity, Course, asker: NodeID
+    )] {
+        var answers: [(CommandIdentity, Course, NodeID)] = []
         for (key, one) in led where one.index.map({ $0 <= index }) ?? false {
             led[key] = nil
             let course = Course(
@@ -180,10 +182,10 @@ extension NodeCore {
     mutating func traceForwarded(_ payload: [UInt8], to leader: NodeID, _ address: SocketAddress) {
         var reader = ByteReader(payload)
         guard (try? reader.u64()) != nil, let command = try? ClientCommand(decoding: &reader),
-            traces.sent(CommandKey(command), to: leader, now: now)
+            traces.sent(CommandIdentity(command), to: leader, now: now)
         else { return }
         var writer = ByteWriter()
-        CommandKey(command).encode(into: &writer)
+        CommandIdentity(command).encode(into: &writer)
         effects.append(.peerFrame(.traceAsk, writer.bytes, to: leader, address: address))
     }
 
@@ -201,7 +203,7 @@ extension NodeCore {
 
     mutating func receiveTrace(_ kind: FrameKind, _ payload: [UInt8], from: NodeID) throws(WireError) {
         var reader = ByteReader(payload)
-        let key = CommandKey(session: try SessionID(decoding: &reader), sequence: try reader.varint())
+        let key = CommandIdentity(session: try SessionID(decoding: &reader), sequence: try reader.varint())
         if kind == .traceAsk { return traces.follow(key, for: from, now: now) }
         func span() throws(WireError) -> TimeSpan { TimeSpan(nanoseconds: Int64(bitPattern: try reader.u64())) }
         let gathering = try span()
@@ -211,7 +213,7 @@ extension NodeCore {
     }
 }
 
-extension CommandKey {
+extension CommandIdentity {
     fileprivate func encode(into writer: inout ByteWriter) {
         session.encode(into: &writer)
         writer.varint(sequence)

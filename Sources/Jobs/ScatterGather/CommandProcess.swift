@@ -58,7 +58,7 @@ final class CommandProcess {
     private var isWidened = false
     private let kills: KillWatch
     private let sharedMemory: SharedMemoryWatch = SharedMemoryWatch()
-    private let disk: DiskWatch
+    private let disk: FreeSpaceWatch
     private let peak: PeakMemory
     private(set) var errors: CommandErrors?
     private let timer: LoopTimer
@@ -82,7 +82,7 @@ final class CommandProcess {
         self.shell = shell
         (self.loop, self.scratch, began) = (loop, scratch, loop.now)
         output = ResultBuffer(directory: scratch)
-        (timer, disk) = (LoopTimer(loop: loop), DiskWatch(scratch, loop: loop))
+        (timer, disk) = (LoopTimer(loop: loop), FreeSpaceWatch(scratch, loop: loop))
         (peak, kills) = (PeakMemory(loop: loop), KillWatch(loop: loop))
         results = variables["COTERIE_OUT"]
         self.directory = directory

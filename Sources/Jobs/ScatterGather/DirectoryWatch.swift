@@ -16,7 +16,7 @@ struct DirectoryWatch: Sendable {
     private(set) var pythonCaches: Set<RawPath> = []
     private let top: RawPath
     private let roots: [RawPath]
-    private var stamps: [RawPath: FileStamp] = [:]
+    private var stamps: [RawPath: PathStatus] = [:]
     private var subdirectories: [RawPath: [RawPath]] = [:]
 
     /// - Parameter roots: the files and directories to watch, relative to `top`; by default all.
@@ -32,8 +32,8 @@ struct DirectoryWatch: Sendable {
     }
 
     private mutating func search(_ path: RawPath, depth: Int, _ found: inout [RawPath]) {
-        let stamp: FileStamp? = FileStamp(top / path)
-        let old: FileStamp? = stamps[path]
+        let stamp: PathStatus? = PathStatus(top / path)
+        let old: PathStatus? = stamps[path]
         stamps[path] = stamp
         guard let stamp else { return }
         lastChange = max(lastChange, stamp.changed)

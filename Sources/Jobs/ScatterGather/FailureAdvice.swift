@@ -79,7 +79,7 @@ struct FailureAdvice {
     private func missingFolder(in said: String) -> String? {
         guard let results, let start = said.firstRange(of: results + "/")?.upperBound else { return nil }
         let name: Substring = said[start...].prefix { $0 != "/" && $0 != ":" && !$0.isNewline }
-        guard said[name.endIndex...].first == "/", FileStamp(RawPath(results + "/" + name)) == nil else { return nil }
+        guard said[name.endIndex...].first == "/", PathStatus(RawPath(results + "/" + name)) == nil else { return nil }
         return String(name)
     }
 }

@@ -19,7 +19,7 @@ enum JobFilesCopy {
     /// otherwise nil.
     static func loss(after directory: String) -> String? {
         let top: String = FileCacheService.copyDirectory
-        guard directory.hasPrefix(top + "/"), FileStamp(RawPath(top)) == nil else { return nil }
+        guard directory.hasPrefix(top + "/"), PathStatus(RawPath(top)) == nil else { return nil }
         return "it removed \(top), which holds its working directory and $COTERIE_OUT; clear $TMPDIR instead of /tmp"
     }
 
@@ -48,7 +48,7 @@ enum JobFilesCopy {
         var entries: Int = 0
         var bytes: Int = 0
         while let path = pending.popLast() {
-            guard let stamp = FileStamp(path) else { continue }
+            guard let stamp = PathStatus(path) else { continue }
             if stamp.isDirectory {
                 let names: [RawPath] = path.entries(limit: smallEntries + 1)
                 entries += names.count
@@ -69,7 +69,7 @@ enum JobFilesCopy {
         try makeDirectory(FileCacheService.copyDirectory, mode: 0o700)
         for name in NodeFiles.sideDirectories {
             let original = RawPath(NodeFiles.originals + "/" + name)
-            if FileStamp(original) != nil { try original.copy(to: RawPath(NodeFiles.top + "/" + name)) }
+            if PathStatus(original) != nil { try original.copy(to: RawPath(NodeFiles.top + "/" + name)) }
             try makeDirectory(NodeFiles.top + "/" + name, mode: 0o700)
         }
     }

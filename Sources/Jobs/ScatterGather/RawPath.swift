@@ -52,7 +52,7 @@ struct RawPath: Hashable, Sendable {
 
     /// Lets `change` write into this directory, which keeps its mode and time.
     func keepingAttributes(_ change: () throws(CoterieError) -> Void) throws(CoterieError) {
-        guard let stamp = FileStamp(self) else { throw writeFailure("cannot write into \(text)") }
+        guard let stamp = PathStatus(self) else { throw writeFailure("cannot write into \(text)") }
         chmod(c, stamp.permissions | 0o700)
         try change()
         chmod(c, stamp.permissions)
@@ -64,7 +64,7 @@ struct RawPath: Hashable, Sendable {
     func copy(to target: RawPath, makingHoles: Bool = false) throws(CoterieError) {
         func failure() -> CoterieError { writeFailure("cannot write \(target.text)") }
         target.remove()
-        guard let stamp = FileStamp(self) else { throw failure() }
+        guard let stamp = PathStatus(self) else { throw failure() }
         if stamp.isDirectory {
             guard mkdir(target.c, 0o700) == 0 else { throw failure() }
             for name in entries() { try (self / name).copy(to: target / name) }
@@ -95,7 +95,7 @@ struct RawPath: Hashable, Sendable {
 }
 
 /// The metadata that shows whether a file has changed, without reading the file.
-struct FileStamp: Equatable, Sendable {
+struct PathStatus: Equatable, Sendable {
     var mode: mode_t
     var size: Int
     var inode: UInt64
@@ -108,7 +108,7 @@ struct FileStamp: Equatable, Sendable {
     /// writes the file back.
     private var allocated: Int
 
-    static func == (a: FileStamp, b: FileStamp) -> Bool {
+    static func == (a: PathStatus, b: PathStatus) -> Bool {
         (a.mode, a.size, a.inode, a.modified, a.changed) == (b.mode, b.size, b.inode, b.modified, b.changed)
     }
 
@@ -130,5 +130,5 @@ struct FileStamp: Equatable, Sendable {
     var isSparse: Bool { kind == S_IFREG && size - allocated >= 64 << 10 }
 
     /// Whether the file's content may have changed. False if the file only got another mode or another hard link.
-    func isWritten(since old: FileStamp) -> Bool { size != old.size || inode != old.inode || modified != old.modified }
+    func isWritten(since old: PathStatus) -> Bool { size != old.size || inode != old.inode || modified != old.modified }
 }

@@ -43,7 +43,7 @@ struct ScratchSpace {
 }
 
 /// Samples the free space of the file system on which a command writes its files.
-final class DiskWatch {
+final class FreeSpaceWatch {
     private static let fullBytes: UInt64 = 256 << 10
     /// If less than this was free, the disk may have been full between two samples.
     private static let lowBytes: UInt64 = 256 << 20
@@ -66,7 +66,7 @@ final class DiskWatch {
     init(_ directory: String, loop: EventLoop) {
         (self.directory, self.loop, timer) = (directory, loop, LoopTimer(loop: loop))
         var earlier: [RawPath: Set<RawPath>] = [:]
-        for path in DiskWatch.ownDirectories(scratch: directory) {
+        for path in FreeSpaceWatch.ownDirectories(scratch: directory) {
             let names: [RawPath] = path.entries(limit: 256)
             if names.count < 256 { earlier[path] = Set(names) }
         }
@@ -88,12 +88,12 @@ final class DiskWatch {
         timer.close()
         sample()
         let wasFull: Bool =
-            leastFree < DiskWatch.fullBytes
-            || leastFree < DiskWatch.lowBytes
+            leastFree < FreeSpaceWatch.fullBytes
+            || leastFree < FreeSpaceWatch.lowBytes
                 && String(decoding: standardError, as: UTF8.self).contains(errnoText(ENOSPC))
         guard wasFull || excess != nil else { return false }
         let mounts: Set<RawPath> = MountWatch().points()
-        for (path, names) in earlier where FileStamp(path)?.isDirectory == true && !mounts.contains(path) {
+        for (path, names) in earlier where PathStatus(path)?.isDirectory == true && !mounts.contains(path) {
             for name in path.entries() where !names.contains(name) && !name.text.hasPrefix("coterie-work-") {
                 (path / name).remove()
             }
@@ -128,7 +128,7 @@ final class DiskWatch {
         guard let space = sample() else { return }
         guard space.free < space.floor else {
             return schedule(
-                after: .milliseconds(Int64(min((space.free - space.floor) / DiskWatch.bytesPerMillisecond, 500))))
+                after: .milliseconds(Int64(min((space.free - space.floor) / FreeSpaceWatch.bytesPerMillisecond, 500))))
         }
         let usage: CommandUsage = CommandUsage(command: command, since: began)
         let start: MonotonicTime = loop.now

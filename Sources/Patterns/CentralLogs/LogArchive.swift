@@ -192,7 +192,7 @@ final class LogArchive {
             for chunk in read(digest, where: query.selects)?.chunks ?? [] where chunk.arrival > oldest {
                 guard query.start(of: chunk.times) != nil else { continue }
                 var reader = ByteReader(chunk.entries)
-                while !reader.isAtEnd, let entry = try? LogEntry(decoding: &reader) {
+                while !reader.isAtEnd, let entry = try? StoredLogLine(decoding: &reader) {
                     var line = LogPage.Line(pod: chunk.source.pod, node: chunk.source.node, entry: entry)
                     guard query.includes(line.key), query.container ?? entry.container == entry.container else {
                         continue

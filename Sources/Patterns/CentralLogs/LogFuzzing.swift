@@ -7,23 +7,24 @@ package enum LogFuzzing {
     private static let source = LogSource(pod: "web-0", node: "n1", workloads: ["job/web"], labels: ["app": "web"])
 
     package static let examples: [[UInt8]] = {
-        let entries: [LogEntry] = [
-            LogEntry(time: 9, offset: 0, stream: .stdout, container: "app", text: [104, 105]),
-            LogEntry(time: 7, offset: 300, stream: .file, container: "a.log", text: []),
+        let entries: [StoredLogLine] = [
+            StoredLogLine(time: 9, offset: 0, stream: .stdout, container: "app", text: [104, 105]),
+            StoredLogLine(time: 7, offset: 300, stream: .file, container: "a.log", text: []),
         ]
         var (writer, page) = (ByteWriter(), LogPage())
         for entry in entries { entry.encode(into: &writer) }
         guard let query = try? LogQuery("limit=1") else { return [] }
         for entry in entries { page.add(LogPage.Line(pod: "web-0", node: "n1", entry: entry), query) }
         page.finish(query)
-        let chunks: [LogChunk] = [source, LogSource(pod: "db", node: "n2", workloads: [], labels: [:]), source]
-            .compactMap { try? LogChunk(writer.bytes[...], from: $0) }
+        let chunks: [LogBatch] = [source, LogSource(pod: "db", node: "n2", workloads: [], labels: [:]), source]
+            .compactMap { try? LogBatch(writer.bytes[...], from: $0) }
         return [writer.bytes, LogSegment(holders: [NodeID(high: 1, low: 2)], chunks: chunks).encoded, page.encoded]
     }()
 
     @Sendable package static func check(_ bytes: [UInt8]) {
-        if let chunk = try? LogChunk(bytes[...], from: source) {
-            precondition(Array(LogEntry.batches(of: bytes).joined()) == bytes, "batches do not add up to their entries")
+        if let chunk = try? LogBatch(bytes[...], from: source) {
+            precondition(
+                Array(StoredLogLine.batches(of: bytes).joined()) == bytes, "batches do not add up to their entries")
             check(LogSegment(holders: [], chunks: [chunk]))
         }
         if var segment = try? LogSegment(decoding: bytes) {

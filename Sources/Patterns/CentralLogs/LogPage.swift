@@ -9,7 +9,7 @@ struct LogPage {
     struct Line {
         var pod: String
         var node: String
-        var entry: LogEntry
+        var entry: StoredLogLine
 
         var key: LogKey { LogKey(time: entry.time, pod: pod, container: entry.container, offset: entry.offset) }
         var size: Int { entry.text.count + entry.container.utf8.count + pod.utf8.count + node.utf8.count + 32 }
@@ -69,19 +69,20 @@ struct LogPage {
     init(decoding bytes: [UInt8]) throws(WireError) {
         var reader = ByteReader(bytes)
         mark = try reader.u64()
-        bound = LogKey(text: try reader.string(max: 8 * LogEntry.nameBytes))
+        bound = LogKey(text: try reader.string(max: 8 * StoredLogLine.nameBytes))
         while !reader.isAtEnd {
             lines.append(
                 Line(
-                    pod: try reader.string(max: LogEntry.nameBytes), node: try reader.string(max: LogEntry.nameBytes),
-                    entry: try LogEntry(decoding: &reader)))
+                    pod: try reader.string(max: StoredLogLine.nameBytes),
+                    node: try reader.string(max: StoredLogLine.nameBytes),
+                    entry: try StoredLogLine(decoding: &reader)))
         }
     }
 
     /// The page as JSON. `missing` has the names of the members that did not answer.
     func document(marks: LogMarks, missing: [String]) -> JSONValue {
         let items: [JSONValue] = lines.map { line in
-            let entry: LogEntry = line.entry
+            let entry: StoredLogLine = line.entry
             return [
                 "time": .string(LogTime.text(nanoseconds: entry.time)), "pod": .string(line.pod),
                 "container": .string(entry.container), "node": .string(line.node),

@@ -7,7 +7,7 @@ import Model
 import Wire
 
 /// A batch of one pod's entries.
-struct LogChunk {
+struct LogBatch {
     let source: LogSource
     let times: ClosedRange<UInt64>
     let entries: ArraySlice<UInt8>
@@ -18,7 +18,7 @@ struct LogChunk {
     init(_ entries: ArraySlice<UInt8>, from source: LogSource) throws(WireError) {
         var (reader, first, last): (ByteReader, UInt64, UInt64) = (ByteReader(entries), .max, 0)
         repeat {
-            let time: UInt64 = try LogEntry(decoding: &reader).time
+            let time: UInt64 = try StoredLogLine(decoding: &reader).time
             (first, last) = (min(first, time), max(last, time))
         } while !reader.isAtEnd
         (self.source, times, self.entries) = (source, first...last, entries)
@@ -88,7 +88,7 @@ struct LogSegment {
     static let largestBytes = 4 << 20
 
     var holders: [NodeID]
-    var chunks: [LogChunk]
+    var chunks: [LogBatch]
 
     var encoded: [UInt8] {
         let index = LogIndex(self)
@@ -121,7 +121,7 @@ extension LogSegment {
             let entries: ArraySlice<UInt8> = try reader.slice(max: LogSegment.largestBytes)
             guard place < wanted.count else { throw .invalid(at: reader.position, what: "source") }
             guard wanted[place] else { continue }
-            var chunk = try LogChunk(entries, from: index.sources[place].source)
+            var chunk = try LogBatch(entries, from: index.sources[place].source)
             chunk.arrival = arrival
             chunks.append(chunk)
         }

@@ -32,7 +32,7 @@ public final class LogStore: ReplicaStore {
     private let archive: LogArchive
     private let log: (String) -> Void
     private let repairer: Repairer
-    private var pending: [LogChunk] = []
+    private var pending: [LogBatch] = []
     private var pendingBytes = 0
     private var nextWrite: LoopFuture<Void>?
     private let isDue = LoopCondition()
@@ -65,8 +65,8 @@ public final class LogStore: ReplicaStore {
 
     /// Returns when the entries are synced on two nodes, or on one if no other takes them.
     func append(_ entries: [UInt8], from source: LogSource) async throws(CoterieError) {
-        guard entries.count <= LogEntry.batchBytes + LogEntry.textBytes + 4,
-            let chunk = try? LogChunk(entries[...], from: source)
+        guard entries.count <= StoredLogLine.batchBytes + StoredLogLine.textBytes + 4,
+            let chunk = try? LogBatch(entries[...], from: source)
         else { throw CoterieError(.badInput, "a malformed batch of log entries") }
         while pendingBytes >= LogStore.segmentBytes { await wasTaken.wait() }
         pending.append(chunk)
@@ -81,14 +81,14 @@ public final class LogStore: ReplicaStore {
     func keep(_ entries: [UInt8], from source: LogSource) {
         loop.spawn { [self] in
             do throws(CoterieError) {
-                for batch in LogEntry.batches(of: entries) { try await append(batch, from: source) }
+                for batch in StoredLogLine.batches(of: entries) { try await append(batch, from: source) }
             } catch { log("the logs of the pod \(source.pod) are not kept: \(error)") }
         }
     }
 
     private func writePending() async throws(CoterieError) {
         if pendingBytes < LogStore.promptBytes { await isDue.wait(atMost: LogStore.delay, on: loop) }
-        let chunks: [LogChunk] = pending
+        let chunks: [LogBatch] = pending
         pending = []
         pendingBytes = 0
         nextWrite = nil
@@ -134,7 +134,7 @@ public final class LogStore: ReplicaStore {
     }
 
     /// Sends the chunks as a segment to another node, and returns the segment once that node has synced it to disk.
-    private func copy(_ chunks: [LogChunk]) async throws(CoterieError) -> LogSegment {
+    private func copy(_ chunks: [LogBatch]) async throws(CoterieError) -> LogSegment {
         let placed = await CopyPlacement(copies: 1, among: partners, on: loop) { [self] id throws(CoterieError) in
             let segment = LogSegment(holders: [node, id], chunks: chunks)
             _ = try await peers.send(LogService.Verb.store.request(segment.encoded), to: id)

@@ -31,7 +31,7 @@ final class ClusterLogSink: LogSink {
     func send(_ batch: [UInt8]) {
         isSending = true
         loop.spawn { [self] in
-            for part in LogEntry.batches(of: batch) { await deliver(part) }
+            for part in StoredLogLine.batches(of: batch) { await deliver(part) }
             isSending = false
             onArrived?(1)
             onReady?()
@@ -64,12 +64,12 @@ final class ClusterLogSink: LogSink {
 }
 
 extension LogRecord {
-    /// Appends the record as a ``CentralLogs/LogEntry``. `offset` is the position of the record's first part in its
+    /// Appends the record as a ``CentralLogs/StoredLogLine``. `offset` is the position of the record's first part in its
     /// file.
     func appendEntry(offset: UInt64, to out: inout [UInt8]) {
         let parsed: UInt64? = LogTime.nanoseconds(time) ?? LogTime.nanoseconds(LogRecord.now())
         var writer = ByteWriter(capacity: message.count + 64)
-        LogEntry(
+        StoredLogLine(
             time: min(parsed ?? 0, UInt64(Int64.max)), offset: offset,
             stream: stream == "stdout" ? .stdout : stream == "stderr" ? .stderr : .file, container: container,
             text: message[...]

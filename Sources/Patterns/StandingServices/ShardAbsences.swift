@@ -35,7 +35,7 @@ struct ShardAbsences {
             $1.last - $1.first >= ShardAbsences.timeout && !hasEnded($1, now: now)
         }
         guard let first = lasting.min(by: { $0.key < $1.key }) else { return nil }
-        let shards: String = ShardTally.ranges(lasting.keys.sorted())
+        let shards: String = AnswerTally.ranges(lasting.keys.sorted())
         return (lasting.count == 1 ? "shard \(shards) is" : "shards \(shards) are") + " missing: \(first.value.reason)"
     }
 

@@ -35,13 +35,13 @@ public final class StandingRoot: SuppliedContainer, ProgressSource {
         let body: [UInt8]
         let (arrival, deadline): (MonotonicTime, MonotonicTime)
         let (timer, ticker): (LoopTimer, LoopTimer)
-        var tally: ShardTally
+        var tally: AnswerTally
         /// The choice of replica for each range of shards. Empty if the shards have no replicas.
         var failovers: [ShardFailover] = []
         /// When each leaf last got the request, if shards have replicas.
         var sent: [Int: MonotonicTime] = [:]
 
-        init(_ exchange: HTTPExchange, body: [UInt8], time: TimeSpan, tally: ShardTally, loop: EventLoop) {
+        init(_ exchange: HTTPExchange, body: [UInt8], time: TimeSpan, tally: AnswerTally, loop: EventLoop) {
             self.exchange = exchange
             self.body = body
             self.tally = tally
@@ -141,7 +141,7 @@ public final class StandingRoot: SuppliedContainer, ProgressSource {
         lastID &+= 1
         let id = lastID
         let time = query.deadline ?? options.deadline
-        let tally = ShardTally(shards: options.layout.shards, minSuccess: query.minSuccess ?? options.minSuccess)
+        let tally = AnswerTally(shards: options.layout.shards, minSuccess: query.minSuccess ?? options.minSuccess)
         let entry = Open(exchange, body: query.body, time: time, tally: tally, loop: loop)
         open[id] = entry
         entry.timer.start(at: entry.deadline) { [weak self] in self?.conclude(id, silence: "no answer within \(time)") }
@@ -245,7 +245,7 @@ public final class StandingRoot: SuppliedContainer, ProgressSource {
         for timer in [entry.timer, entry.ticker] { timer.close() }
         for link in links { link.requests.remove(id) }
         if silence != nil { noteOverdue(entry) }
-        let tally: ShardTally = entry.tally
+        let tally: AnswerTally = entry.tally
         func answer(_ body: [UInt8], status: Int = 200, errors: [UInt8] = []) {
             let missing: [MissingShard] = tally.missing(silence: silence)
             window.add(time: loop.now - entry.arrival, isSuccess: status == 200, missing: missing, now: loop.now)

@@ -6,7 +6,7 @@ import ArgumentParser
 package protocol StrictCommand: ParsableCommand {}
 
 /// A command that runs a program of the user's, given after `--`.
-package protocol CommandRunner: StrictCommand {
+package protocol UserProgramCommand: StrictCommand {
     var command: [String] { get }
 }
 

@@ -18,7 +18,7 @@ extension Coterie {
             throw missingTerminator(in: words) ?? usageError(error, words)
         }
         if command is any StrictCommand { try refuseRepeats(of: singleOptions(of: command), in: words) }
-        if let runner = command as? any CommandRunner, runner.command.isEmpty {
+        if let runner = command as? any UserProgramCommand, runner.command.isEmpty {
             let configuration = type(of: runner).configuration
             throw CoterieError(
                 .badInput, "\(configuration.commandName ?? ""): a command is needed after --",
@@ -75,10 +75,10 @@ extension Coterie {
     /// The error for a missing `--` before the user's command. Nil if the usage error has another cause.
     private static func missingTerminator(in words: [String]) -> CoterieError? {
         let type = CommandNames.find(words).type
-        guard type is any CommandRunner.Type, !words.contains("--") else { return nil }
+        guard type is any UserProgramCommand.Type, !words.contains("--") else { return nil }
         // The user's command begins after the longest prefix of the words that is a valid command line by itself.
         for end in stride(from: min(words.count - 1, 32), to: 0, by: -1) {
-            guard (try? parseAsRoot(words[..<end] + ["--", "command"])) is any CommandRunner else { continue }
+            guard (try? parseAsRoot(words[..<end] + ["--", "command"])) is any UserProgramCommand else { continue }
             let whole = ["coterie"] + words[..<end] + ["--"] + words[end...]
             return CoterieError(
                 .badInput, "\(type.configuration.commandName ?? ""): -- is missing before the command",

@@ -9,7 +9,7 @@ import EventLoop
 import Model
 import Wire
 
-package struct ElectCommand: CommandRunner {
+package struct ElectCommand: UserProgramCommand {
     package static let configuration = CommandConfiguration(
         commandName: "elect", abstract: "Run a command only while this process holds an election.",
         usage: "coterie elect NAME [--ttl D] [--grace D] [--try | --wait D] [--once] -- COMMAND…",

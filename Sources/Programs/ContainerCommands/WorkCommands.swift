@@ -62,7 +62,7 @@ struct WorkerFlags: ParsableArguments {
     }
 }
 
-package struct WorkCommand: CommandRunner {
+package struct WorkCommand: UserProgramCommand {
     package static let configuration = CommandConfiguration(
         commandName: "work", abstract: "Run a command for each job of a tube, on this machine.",
         usage: "coterie work TUBE[,TUBE…] [OPTIONS] -- COMMAND…",
@@ -128,7 +128,7 @@ private final class AnnouncedWorker: SuppliedContainer, ProgressSource {
     }
 }
 
-package struct WorkerCommand: CommandRunner {
+package struct WorkerCommand: UserProgramCommand {
     package static let configuration = CommandConfiguration(
         commandName: "worker", abstract: "The worker container of a WorkQueue.",
         usage: "coterie worker --tube TUBE[,TUBE…] [OPTIONS] -- COMMAND…",

@@ -84,7 +84,7 @@ package struct GatherRetry: ParsableCommand {
                 handle.job.sourceWarnings().forEach(writeWarning)
                 return Invocation.show(["id": .string(handle.id)]) { _ in handle.id + "\n" }
             }
-            try await JobRun(display).show(handle)
+            try await JobFollower(display).show(handle)
         }
     }
 }
@@ -105,7 +105,7 @@ package struct GatherAttach: ParsableCommand {
         try Invocation.withClientAndLoop(waitsForNetwork: true) { client, loop in
             var display = try JobDisplay(output.value, client: client, loop: loop)
             display.resumes = true
-            try await JobRun(display).show(ClusterAPI(client, loop).storedJob(id))
+            try await JobFollower(display).show(ClusterAPI(client, loop).storedJob(id))
         }
     }
 }
@@ -170,7 +170,7 @@ package struct GatherResult: ParsableCommand {
         var display = try JobDisplay(output, client: client, loop: loop)
         (display.acknowledgesParts, display.follows) = (false, !partial && shard == nil)
         display.isUnmerged = unmerged || partial && !handle.job.state.isTerminal
-        guard let shard else { return try await JobRun(display).show(handle) }
+        guard let shard else { return try await JobFollower(display).show(handle) }
         guard let result = try await ResultReader(handle, follows: false).result(of: shard) else {
             throw CoterieError(
                 .notFound, "shard \(shard) of gather \(id) has no result", hint: "see: coterie gather shards \(id)")

@@ -49,7 +49,7 @@ package struct ScatterCommand: ParsableCommand {
 
     package func run() throws {
         for warning in try ignoredFlags(in: Invocation.options.rest) { writeWarning(warning) }
-        if let to { return try ServiceRequests(to: to, self).run() }
+        if let to { return try StandingRequests(to: to, self).run() }
         var options = try JobOptions(flags: [command, flags, source, records, shipped, output, submission])
         if options.fromJob != nil {
             options.fromFiles = source.files
@@ -60,7 +60,7 @@ package struct ScatterCommand: ParsableCommand {
         let spec: ScatterGatherSpec = try options.spec(id: String(hexadecimal(.random(in: 0 ... .max)).prefix(10)))
         let id: String = spec.name
         if let why = ScatterPods.violation(id: id) { throw CoterieError(.badInput, "--name \(id): \(why)") }
-        let input = try ScatterInput(source, options, for: spec)
+        let input = try CommandLineInput(source, options, for: spec)
         for warning in warnings + spec.commandWarnings { writeWarning(warning) }
         let files: [TreeFile] = try shipped.list(isStrict: spec.strict).files
         let template: ManifestFile? = try readTemplate()
@@ -84,7 +84,7 @@ package struct ScatterCommand: ParsableCommand {
     }
 
     private func submit(
-        _ spec: ScatterGatherSpec, _ plan: ScatterInput, _ files: [TreeFile], _ templateFile: ManifestFile?,
+        _ spec: ScatterGatherSpec, _ plan: CommandLineInput, _ files: [TreeFile], _ templateFile: ManifestFile?,
         _ client: ClusterClient, _ loop: EventLoop
     )
         async throws
@@ -117,7 +117,7 @@ package struct ScatterCommand: ParsableCommand {
         request.dialsAhead = support.holdsEarlyStreams && submission.name == nil
         var display = try JobDisplay(output, client: client, loop: loop)
         display.cancelsOnSignal = true
-        let run = JobRun(display)
+        let run = JobFollower(display)
         while true {
             do {
                 let job = try await api.submit(request)

@@ -91,7 +91,7 @@ extension Agent {
         guard !stopped else { throw CoterieError(.unavailable, "the node is stopping") }
         let store: LogThread = if let logs { logs } else { try startLogStore() }
         logs = store
-        let others: [Member] = core.membership.members.filter {
+        let others: [GossipMember] = core.membership.members.filter {
             $0.id != directory.id && $0.state != .left && ($0.state.isPresent || !core.isWorker($0.id))
         }
         let peers: [ReplicaPeer] = others.map { member in

@@ -24,7 +24,7 @@ package struct QueueGroup: ParsableCommand {
             QueuePut.self, QueueReserve.self, QueueDelete.self, QueueRelease.self, QueueBury.self, QueueTouch.self,
             QueueKick.self, QueueGiveBack.self,
             QueuePeek.self, QueuePause.self, QueuePurge.self, QueueStats.self, QueueList.self, QueueSet.self,
-            QueueJobs.self, QueueCancel.self, QueueResultCommand.self, QueueSettings.self, QueueImport.self,
+            QueueJobs.self, QueueCancel.self, QueueResultCommand.self, QueueSettingsCommand.self, QueueImport.self,
         ])
 
     package init() {}

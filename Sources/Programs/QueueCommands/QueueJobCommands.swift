@@ -118,7 +118,7 @@ nonisolated(nonsending) func showResult(of id: UInt64, wait: TimeSpan, _ client:
     if let result, !result.isEmpty { writeBody(result) }
 }
 
-struct QueueSettings: ParsableCommand {
+struct QueueSettingsCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "settings", abstract: "Show the settings of a tube.",
         discussion: "0 means no limit, or none.\n\ncoterie queue settings jobs")

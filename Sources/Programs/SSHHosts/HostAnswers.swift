@@ -33,7 +33,7 @@ struct RunningNode: HostMessage {
 }
 
 /// A node as gossip sees it.
-struct MemberState: HostMessage {
+struct MemberAnswer: HostMessage {
     var id: String = ""
     var name: String = ""
     var state: String = ""
@@ -71,7 +71,7 @@ struct AgentStatus: HostMessage {
 /// What a running agent knows.
 struct LiveView: HostMessage {
     var status: AgentStatus = AgentStatus()
-    var members: [MemberState] = []
+    var members: [MemberAnswer] = []
     /// The ids of removed nodes. An agent of release 0.4.0 does not tell them.
     var retired: [String]?
 

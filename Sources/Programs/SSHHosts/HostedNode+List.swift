@@ -68,7 +68,7 @@ extension HostedNode {
             }
         }
         if hasLeader {
-            let full: [MemberState] = live.members.filter { $0.role != "none" && !$0.isWorker }
+            let full: [MemberAnswer] = live.members.filter { $0.role != "none" && !$0.isWorker }
             try withFilesLocked { () throws(CoterieError) in
                 try store(full.map { NodeName(id: $0.id, name: $0.name) }.json, at: membersFile)
                 try OwnerLogin.follow(members, of: self)

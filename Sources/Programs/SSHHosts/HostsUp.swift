@@ -148,7 +148,7 @@ package final class HostsUp {
                 first.filter { $0.node != nil && !survey.cluster.isRemoved($0.state, status: nil) }, login: nil)
             throw CoterieError(.noLeader, "the cluster \(record.cluster) has no leader", hint: record.leaderAdvice)
         }
-        var members: [MemberState] = []
+        var members: [MemberAnswer] = []
         if !isFounding {
             let identity: NodeIdentity = try await contact.ask(Request.Identify())
             survey.cluster.learn(identity)

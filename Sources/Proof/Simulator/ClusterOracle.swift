@@ -378,7 +378,8 @@ struct ClusterOracle {
 
     /// Checks a node's response to a client at the moment it is sent.
     func check(
-        _ response: ClientResponse, to operation: Operation, of client: SimulatedClient, by host: SimulatedHost,
+        _ response: ClientResponse, to operation: SimulatedOperation, of client: SimulatedClient,
+        by host: SimulatedHost,
         in world: World
     ) throws {
         guard case .success(let bytes) = response else { return }

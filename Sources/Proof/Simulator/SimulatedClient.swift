@@ -5,7 +5,7 @@ import Protocol
 import Wire
 
 /// One request, from the call to its end.
-final class Operation {
+final class SimulatedOperation {
     enum Kind {
         case command(StateCommand, lane: Int, sequence: UInt64)
         case query(String)
@@ -81,7 +81,7 @@ final class SimulatedClient {
     var home: Int?
     var nextChannel: UInt32 = 1
     /// Operations without an end yet, by number.
-    var operations: [UInt64: Operation] = [:]
+    var operations: [UInt64: SimulatedOperation] = [:]
     var isSearching = false
     var isDone = false
     var isEnding = false
@@ -126,7 +126,7 @@ final class SimulatedClient {
         return (lane, sequence)
     }
 
-    func request(_ operation: Operation, now: MonotonicTime) -> ClientRequest {
+    func request(_ operation: SimulatedOperation, now: MonotonicTime) -> ClientRequest {
         switch operation.kind {
         case .query(let path): return .query(path: path)
         case .command(let command, let lane, let sequence):
@@ -139,7 +139,7 @@ final class SimulatedClient {
         }
     }
 
-    func close(_ operation: Operation) {
+    func close(_ operation: SimulatedOperation) {
         operations[operation.number] = nil
         if case .command(_, let lane, let sequence) = operation.kind { lanes[lane].outstanding.remove(sequence) }
     }

@@ -30,11 +30,11 @@ extension World {
     }
 
     private func begin(
-        _ client: SimulatedClient, _ kind: Operation.Kind, waitUntil: MonotonicTime?,
+        _ client: SimulatedClient, _ kind: SimulatedOperation.Kind, waitUntil: MonotonicTime?,
         _ then: @escaping (Ending) throws -> Void
     ) {
         let timeout = latency(3_000_000..<6_000_000)
-        let operation = Operation(
+        let operation = SimulatedOperation(
             number: nextOperation, kind: kind, askedAt: now, waitUntil: waitUntil,
             deadline: (waitUntil ?? now) + timeout,
             seenIndex: oracle.committedIndex, then: then)
@@ -50,7 +50,7 @@ extension World {
 
     private func clientLatency() -> TimeSpan { latency(40..<400) }
 
-    func send(_ operation: Operation, of client: SimulatedClient) {
+    func send(_ operation: SimulatedOperation, of client: SimulatedClient) {
         guard let connection = client.connection else { return search(client) }
         let channel = client.nextChannel
         client.nextChannel += 1
@@ -184,7 +184,7 @@ extension World {
         }
     }
 
-    private func end(_ operation: Operation, of client: SimulatedClient, _ ending: Ending) throws {
+    private func end(_ operation: SimulatedOperation, of client: SimulatedClient, _ ending: Ending) throws {
         client.close(operation)
         client.active -= 1
         recordEnd(operation.recorded, ending, waited: operation.waitUntil != nil)

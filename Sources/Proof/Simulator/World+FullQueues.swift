@@ -6,7 +6,7 @@ import Protocol
 extension World {
     /// Checks a command that was refused because the queues are full. Only puts may be refused. A refused put must
     /// never be executed, unless the client sent it more than once, in which case another copy may have been accepted.
-    func checkRefusal(_ error: CoterieError, of operation: Operation, _ client: SimulatedClient) throws {
+    func checkRefusal(_ error: CoterieError, of operation: SimulatedOperation, _ client: SimulatedClient) throws {
         guard settings.queueMemory != nil, error.code == .busy,
             case .command(let command, let lane, let sequence) = operation.kind
         else { return }

@@ -4,7 +4,7 @@ import Protocol
 import Wire
 
 /// Progress of the probe: a fresh client that puts, reserves and deletes one job after the faults.
-struct Probe {
+struct HealingProbe {
     var step = 0
     var isBusy = false
 }

@@ -70,7 +70,7 @@ public final class World {
     var turnEnds: Int?
     /// All jumps of clocks so far.
     var clockJumps: [(time: MonotonicTime, span: TimeSpan)] = []
-    var probe = Probe()
+    var probe = HealingProbe()
     var recorder = HistoryRecorder()
     /// Maps each job id that a client was told to the job's number, which the producer put into the job's body.
     var numberOfID: [UInt64: UInt64] = [:]

@@ -23,7 +23,7 @@ public enum JobState: UInt8, Sendable, CaseIterable {
     }
 }
 
-struct Job: Sendable {
+struct QueuedJob: Sendable {
     /// A job that has lost this many workers is suspected of crashing them, and is reserved alone.
     static let lossesOfSuspect = 2
 
@@ -60,7 +60,7 @@ struct Job: Sendable {
 
     /// How many reservations ended because their worker was lost. The value is one too high while the job is reserved.
     var losses: Int { Int(reserves) - Int(timeouts) - Int(releases) - Int(buries) }
-    var isSuspect: Bool { losses >= Job.lossesOfSuspect }
+    var isSuspect: Bool { losses >= QueuedJob.lossesOfSuspect }
 }
 
 /// Jobs by slot and by id. Slots are reused. Growth adds a page and never copies existing jobs.
@@ -72,7 +72,7 @@ struct JobStore: Sendable {
     /// When the store has more free slots than this, a page that becomes empty is deallocated.
     private static let spareSlots = 4_096
 
-    private var pages: [[Job]] = []
+    private var pages: [[QueuedJob]] = []
     /// Number of jobs in each page.
     private var used: [Int] = []
     private var free: [Slot] = []
@@ -82,7 +82,7 @@ struct JobStore: Sendable {
 
     var count: Int { index.count }
 
-    subscript(slot: Slot) -> Job {
+    subscript(slot: Slot) -> QueuedJob {
         _read { yield pages[Int(slot >> JobStore.pageBits)][Int(slot & JobStore.pageMask)] }
         _modify { yield &pages[Int(slot >> JobStore.pageBits)][Int(slot & JobStore.pageMask)] }
     }
@@ -96,7 +96,7 @@ struct JobStore: Sendable {
     func body(of slot: Slot) -> ArraySlice<UInt8> { bodies[self[slot].body] }
 
     /// `payload` is the buffer that `body` is a slice of, if the caller keeps that buffer anyway; see ``BodyStore``.
-    mutating func insert(_ job: Job, body: ArraySlice<UInt8>, of payload: [UInt8]? = nil) -> Slot {
+    mutating func insert(_ job: QueuedJob, body: ArraySlice<UInt8>, of payload: [UInt8]? = nil) -> Slot {
         let slot: Slot
         if let last = free.popLast() {
             slot = last
@@ -109,7 +109,7 @@ struct JobStore: Sendable {
             }
         }
         let page = Int(slot >> JobStore.pageBits)
-        if pages[page].isEmpty { pages[page] = Array(repeating: Job(), count: 1 << Int(JobStore.pageBits)) }
+        if pages[page].isEmpty { pages[page] = Array(repeating: QueuedJob(), count: 1 << Int(JobStore.pageBits)) }
         used[page] += 1
         let (place, packing) = bodies.add(body, of: payload, id: job.id)
         self[slot] = job

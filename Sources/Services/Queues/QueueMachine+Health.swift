@@ -63,14 +63,14 @@ extension QueueMachine {
         var retried: [UInt32: TubeHealth.FailedJob] = [:]
         for id in failures.ids.prefix(QueueMachine.sampledFailures) {
             guard let slot = slot(of: id), store[slot].state != .buried else { continue }
-            let job: Job = store[slot]
+            let job: QueuedJob = store[slot]
             if let worst = retried[job.tube], (worst.attempts, id) > (job.attempts, worst.id) { continue }
             retried[job.tube] = .init(id: id, attempts: job.attempts, failure: failures[id], since: job.created)
         }
         var running: [UInt32: TubeHealth.RunningJob] = [:]
         var ahead: [String: Set<String>] = [:]
         for (slot, lease) in leases {
-            let job: Job = store[slot]
+            let job: QueuedJob = store[slot]
             if let own = tubeTable[Int(job.tube)]?.name {
                 for name in tubesOfHolder[lease.holder] ?? [] where name != own { ahead[name, default: []].insert(own) }
             }
@@ -89,7 +89,7 @@ extension QueueMachine {
             health.longestRunning = running[UInt32(index)]
             health.longestRun = tube.longestRun
             health.firstBuried = tube.buried.first.map { slot in
-                let job: Job = store[slot]
+                let job: QueuedJob = store[slot]
                 return .init(
                     id: job.id, attempts: job.attempts, failure: failures[job.id],
                     since: failures.time(of: job.id) ?? job.created)

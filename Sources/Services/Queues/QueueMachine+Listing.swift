@@ -30,7 +30,7 @@ extension QueueMachine {
     }
 
     /// The `count` smallest items of a binary heap. The running time depends on `count`, not on the size of the heap.
-    private func first(_ count: Int, of heap: [JobStore.Slot], by key: (Job) -> UInt64) -> [JobStore.Slot] {
+    private func first(_ count: Int, of heap: [JobStore.Slot], by key: (QueuedJob) -> UInt64) -> [JobStore.Slot] {
         var candidates = MinimumHeap<Candidate>()
         func offer(_ position: Int) {
             guard position < heap.count else { return }

@@ -12,7 +12,7 @@ public struct ReservationMetrics: Hashable, Sendable {
 
     public init() {}
 
-    mutating func reserved(_ job: Job, now: UInt64) {
+    mutating func reserved(_ job: QueuedJob, now: UInt64) {
         reservations &+= 1
         let ready = job.created + job.delay
         if job.reserves == 0 { waits.add(.milliseconds(Int64(clamping: now > ready ? now - ready : 0))) }

@@ -24,7 +24,7 @@ struct PurgedJobs: Sendable {
         ready.popLast() ?? delayed.popLast() ?? buried.popLast()
     }
 
-    fileprivate func contains(_ slot: JobStore.Slot, _ job: Job) -> Bool {
+    fileprivate func contains(_ slot: JobStore.Slot, _ job: QueuedJob) -> Bool {
         let slots =
             switch job.state {
             case .ready: ready

@@ -95,8 +95,8 @@ extension QueueMachine {
             realTime = try reader.counter()
             wallTime = try reader.counter()
             lastToken = try reader.counter()
-            failures = try JobNotes(decoding: &reader)
-            outcomes = try JobNotes(decoding: &reader)
+            failures = try NoteTable(decoding: &reader)
+            outcomes = try NoteTable(decoding: &reader)
         }
         guard max(logTime, realTime, wallTime) <= QueueMachine.latestTime else {
             throw .invalid(at: at, what: "time of the queues")
@@ -151,7 +151,7 @@ extension QueueMachine {
 
     private mutating func decodeJob(_ reader: inout ByteReader, after lastID: UInt64) throws(WireError) -> UInt64 {
         let at = reader.position
-        var job = Job()
+        var job = QueuedJob()
         job.id = try reader.varint()
         guard job.id > lastID, job.id < nextID else { throw .invalid(at: at, what: "job id") }
         let tube = try reader.varint()

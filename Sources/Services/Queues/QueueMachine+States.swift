@@ -166,7 +166,7 @@ extension QueueMachine {
     }
 
     /// Frees the key of a job that is deleted, now or when the dedupe window ends.
-    mutating func freeKey(_ key: String, of job: Job, in tube: Int, dedupeMilliseconds: UInt64) {
+    mutating func freeKey(_ key: String, of job: QueuedJob, in tube: Int, dedupeMilliseconds: UInt64) {
         let until = job.created + dedupeMilliseconds
         guard until > realTime else {
             tubeTable[tube]?.keys[key] = nil

@@ -53,8 +53,8 @@ public struct QueueMachine: Sendable {
     var timers = Heap<ByTimer>()
     /// Delayed jobs, ordered by the end of their delay.
     var delays = Heap<ByTimer>()
-    var failures = JobNotes<JobFailure>()
-    var outcomes = JobNotes<JobOutcome>()
+    var failures = NoteTable<JobFailure>()
+    var outcomes = NoteTable<JobOutcome>()
     /// Paused tubes, ordered by the end of their pause.
     var pauses: [PauseEnd] = []
     /// Dedupe windows that outlive their job, ordered by their end.
@@ -202,7 +202,7 @@ public struct QueueMachine: Sendable {
             }
             let id = nextID
             nextID += 1
-            var record = Job()
+            var record = QueuedJob()
             record.id = id
             record.created = realTime
             record.priority = job.priority
@@ -491,7 +491,7 @@ public struct QueueMachine: Sendable {
                 // If the holder had several jobs, any one of them may have crashed it, so the attempt does not count
                 // toward `max-attempts`. It does count once the job has lost so many workers before that it was
                 // reserved alone. `losses` already includes this loss.
-                if ids.count > 1, store[slot].losses <= Job.lossesOfSuspect { store[slot].forgiven &+= 1 }
+                if ids.count > 1, store[slot].losses <= QueuedJob.lossesOfSuspect { store[slot].forgiven &+= 1 }
                 failures.set(JobFailure(exitCode: nil, reason: "its worker was lost"), for: id, at: realTime)
             }
             _ = retry(slot, delay: 0, isFailure: isAtLevel2)

@@ -51,7 +51,7 @@ public struct ReservedJob: Sendable, Hashable {
 
     /// The job has lost its worker repeatedly, and may be the cause. A worker should run nothing else beside it.
     public var isSuspect: Bool {
-        Int(reserves) - 1 - Int(timeouts) - Int(releases) - Int(buries) >= Job.lossesOfSuspect
+        Int(reserves) - 1 - Int(timeouts) - Int(releases) - Int(buries) >= QueuedJob.lossesOfSuspect
     }
 }
 

@@ -81,15 +81,15 @@ extension SchedulingMachine {
 
     /// A value of an earlier pod or template that must not return: its Secret or key was deleted, and the template in
     /// force lacks it too.
-    func deletedSecret(in earlier: PodSpec, besides template: PodSpec) -> ConfigValue? {
-        let inUse: Set<ConfigValue> = Set(template.configValues)
+    func deletedSecret(in earlier: PodSpec, besides template: PodSpec) -> TemplateValue? {
+        let inUse: Set<TemplateValue> = Set(template.configValues)
         return earlier.configValues.first {
             $0.object.kind == .secret && !inUse.contains($0) && configTable[$0.object]?.object.data[$0.key] == nil
         }
     }
 }
 
-struct ConfigValue: Hashable {
+struct TemplateValue: Hashable {
     var object: ConfigReference
     var key: String
     var bytes: [UInt8]
@@ -97,14 +97,14 @@ struct ConfigValue: Hashable {
 
 extension PodSpec {
     /// All values that the pod has from ConfigMaps and Secrets, in the same order on every node.
-    var configValues: [ConfigValue] {
-        var values: [ConfigValue] = []
+    var configValues: [TemplateValue] {
+        var values: [TemplateValue] = []
         for case .key(let key, let object, let value) in allContainers.flatMap(\.environment).map(\.value) {
-            values.append(ConfigValue(object: object, key: key, bytes: Array(value.utf8)))
+            values.append(TemplateValue(object: object, key: key, bytes: Array(value.utf8)))
         }
         for case .files(let files, let origin?) in volumes.flatMap(\.source.parts) {
             for (path, bytes) in files.sorted(by: { $0.key < $1.key }) {
-                values.append(ConfigValue(object: origin.object, key: origin.items[path] ?? path, bytes: bytes))
+                values.append(TemplateValue(object: origin.object, key: origin.items[path] ?? path, bytes: bytes))
             }
         }
         return values

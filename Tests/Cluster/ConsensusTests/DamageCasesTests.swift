@@ -14,7 +14,7 @@ import Testing
     }
 
     private func segments(_ node: SimulatedNode) throws -> [String] {
-        try node.logDisk.list().filter { RecordFormat.parseSegmentName($0) != nil }.sorted()
+        try node.logDisk.list().filter { JournalFormat.parseSegmentName($0) != nil }.sorted()
     }
 
     private func used(_ disk: SimulatedDisk, _ name: String) -> Int {
@@ -24,12 +24,12 @@ import Testing
     /// Where the record of an entry begins.
     private func find(_ index: UInt64, in node: SimulatedNode) throws -> (name: String, offset: Int) {
         for name in try segments(node) {
-            guard let bytes = node.logDisk.contents(name), let parsed = RecordFormat.parseSegmentName(name) else {
+            guard let bytes = node.logDisk.contents(name), let parsed = JournalFormat.parseSegmentName(name) else {
                 continue
             }
-            let seed = RecordFormat.seed(serial: parsed.serial)
+            let seed = JournalFormat.seed(serial: parsed.serial)
             let found: Int? = bytes.withUnsafeBytes { b in
-                var offset = RecordFormat.sector
+                var offset = JournalFormat.sector
                 while let header = RecordHeader(b, at: offset, seed: seed) {
                     if header.type == .entry && header.index == index { return offset }
                     offset += header.recordBytes

@@ -130,7 +130,7 @@ import Testing
         for i in UInt64(1)...9 { try journal.write([append(i...i, term: 4, bytes: 200)]) }
         let name = try #require(try segmentNames(disk).first)
         let target = try #require(records(disk, name).first { $0.header.type == .entry && $0.header.index == 3 })
-        disk.corrupt(name, at: target.offset + RecordFormat.headerBytes + 50)
+        disk.corrupt(name, at: target.offset + JournalFormat.headerBytes + 50)
 
         var (damaged, recovered) = try openJournal(disk)
 

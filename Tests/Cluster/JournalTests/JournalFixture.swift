@@ -31,16 +31,16 @@ func snapshot(at index: UInt64, term: UInt64 = 1) -> SnapshotMetadata {
 }
 
 func segmentNames(_ disk: SimulatedDisk) throws -> [String] {
-    try disk.list().filter { RecordFormat.parseSegmentName($0) != nil }.sorted()
+    try disk.list().filter { JournalFormat.parseSegmentName($0) != nil }.sorted()
 }
 
 /// The offset and header of each record in a segment.
 func records(_ disk: SimulatedDisk, _ name: String) -> [(offset: Int, header: RecordHeader)] {
-    guard let bytes = disk.contents(name), let parsed = RecordFormat.parseSegmentName(name) else { return [] }
-    let seed = RecordFormat.seed(serial: parsed.serial)
+    guard let bytes = disk.contents(name), let parsed = JournalFormat.parseSegmentName(name) else { return [] }
+    let seed = JournalFormat.seed(serial: parsed.serial)
     return bytes.withUnsafeBytes { b in
         var found: [(Int, RecordHeader)] = []
-        var offset = RecordFormat.sector
+        var offset = JournalFormat.sector
         while let header = RecordHeader(b, at: offset, seed: seed) {
             found.append((offset, header))
             offset += header.recordBytes

@@ -136,10 +136,10 @@ import Testing
         let name = try #require(try segmentNames(disk).first)
         let bytes = try #require(disk.contents(name))
         let own = bytes.withUnsafeBytes {
-            RecordHeader($0, at: RecordFormat.sector, seed: RecordFormat.seed(serial: 1))
+            RecordHeader($0, at: JournalFormat.sector, seed: JournalFormat.seed(serial: 1))
         }
         let other = bytes.withUnsafeBytes {
-            RecordHeader($0, at: RecordFormat.sector, seed: RecordFormat.seed(serial: 2))
+            RecordHeader($0, at: JournalFormat.sector, seed: JournalFormat.seed(serial: 2))
         }
         #expect(own != nil)
         #expect(other == nil)

@@ -188,7 +188,7 @@ import Testing
         let intact = try filled()
         let (name, offset) = try lastMark(intact)
         let payload = intact.copy()
-        payload.corrupt(name, at: offset + RecordFormat.headerBytes + 3)
+        payload.corrupt(name, at: offset + JournalFormat.headerBytes + 3)
         let (_, recovered) = try salvage(payload)
         #expect(recovered.log.entries == (1...24).map { entry($0, term: 4, bytes: 200) })
         #expect(recovered.log.recovery?.isSettled(by: recovered.log.last) == true)
@@ -227,9 +227,9 @@ import Testing
         journal.close()
         let name = try #require(try segmentNames(disk).last)
         let marks = records(disk, name).filter { $0.header.type == .mark }
-        #expect(marks.map { $0.offset + $0.header.recordBytes } == [2, 3, 4, 5, 7].map { $0 * RecordFormat.sector })
+        #expect(marks.map { $0.offset + $0.header.recordBytes } == [2, 3, 4, 5, 7].map { $0 * JournalFormat.sector })
         let whole = try #require(disk.contents(name))
-        let copied = whole[(older * RecordFormat.sector)..<((older + 1) * RecordFormat.sector)]
+        let copied = whole[(older * JournalFormat.sector)..<((older + 1) * JournalFormat.sector)]
         let unknown = LogPosition(index: LogRecovery.unknownIndex, term: 4)
         // The sectors that are overwritten, the number of entries that are left, and the last entry that may have been
         // acknowledged.
@@ -239,8 +239,8 @@ import Testing
         for (sectors, entries, floor) in cases {
             var bytes = whole
             for sector in sectors {
-                let start = sector * RecordFormat.sector
-                bytes.replaceSubrange(start..<start + RecordFormat.sector, with: copied)
+                let start = sector * JournalFormat.sector
+                bytes.replaceSubrange(start..<start + JournalFormat.sector, with: copied)
             }
             let damaged = disk.copy()
             damaged.place(name, bytes)
@@ -306,7 +306,7 @@ import Testing
         header.bytes = 0
         var sector: [UInt8] = []
         header.encode(into: &sector)
-        bytes.replaceSubrange(0..<RecordFormat.sector, with: sector)
+        bytes.replaceSubrange(0..<JournalFormat.sector, with: sector)
         disk.place(name, Array(bytes.dropLast(600)))
         let (_, recovered) = try openJournal(disk)
         #expect(recovered.outcome == .clean)
@@ -333,7 +333,7 @@ import Testing
     /// before them.
     @Test func anEarlierSectorInThePlaceOfTheLastIsNotTakenForTheEndOfTheLog() throws {
         let (intact, name, lastSector) = try filledBySmallBatches()
-        for from in stride(from: RecordFormat.sector, to: lastSector, by: SimulatedDisk.sector) {
+        for from in stride(from: JournalFormat.sector, to: lastSector, by: SimulatedDisk.sector) {
             let disk = intact.copy()
             disk.copySector(name, from: from, to: lastSector)
             let (_, recovered) = try salvage(disk, options: JournalOptions(segmentBytes: 65_536))
@@ -344,7 +344,7 @@ import Testing
 
     @Test func aSnapshotBehindTheMisplacedEntriesDoesNotHideThatTheEndIsLost() throws {
         let (disk, name, lastSector) = try filledBySmallBatches()
-        disk.copySector(name, from: 2 * RecordFormat.sector, to: lastSector)
+        disk.copySector(name, from: 2 * JournalFormat.sector, to: lastSector)
         let report = try Journal.verify(disk: disk, snapshot: snapshot(at: 40, term: 4))
         #expect(report.recovery == unknown, "\(report)")
     }
@@ -601,7 +601,7 @@ import Testing
         #expect(throws: JournalError.damaged) { try refused.write([append(5...5)]) }
         // Damage to a mark loses no entry, so the node needs no help from others.
         let (last, mark) = try lastMark(intact)
-        intact.corrupt(last, at: mark + RecordFormat.headerBytes + 2)
+        intact.corrupt(last, at: mark + JournalFormat.headerBytes + 2)
         let (_, whole) = try salvage(intact, options: options)
         #expect(whole.isSalvaged)
         #expect(whole.log.entries.count == 9)

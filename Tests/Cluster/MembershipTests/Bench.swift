@@ -22,7 +22,7 @@ struct Bench {
     static func alive(_ short: UInt64, _ incarnation: UInt64 = 1, tags: [String: String] = [:]) -> Record {
         .alive(
             AliveRecord(
-                Member(
+                GossipMember(
                     id: NodeID(high: short, low: 1), name: "m\(short)", address: address(short),
                     incarnation: incarnation,
                     tags: tags)))

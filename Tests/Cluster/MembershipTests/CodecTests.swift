@@ -7,7 +7,7 @@ import Wire
 
 @Suite struct CodecTests {
     private static let address = SocketAddress(host: .v4(0x7F00_0001), port: 7630)
-    private static let member = Member(
+    private static let member = GossipMember(
         id: NodeID(high: 0x0102_0304_0506_0708, low: 9), name: "anna", address: address, incarnation: 1 << 20,
         tags: ["zone": "b", "disk": "ssd"], meta: [1, 2, 3], version: "0.1")
 

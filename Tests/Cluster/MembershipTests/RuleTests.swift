@@ -124,7 +124,8 @@ import Testing
 
     @Test func anEarlierLifesRecordRaisesTheIncarnationAboveIt() {
         var bench = bench(knowing: 1)
-        let old = Member(id: NodeID(high: 100, low: 1), name: "me", address: Bench.address(100), incarnation: 9 << 20)
+        let old = GossipMember(
+            id: NodeID(high: 100, low: 1), name: "me", address: Bench.address(100), incarnation: 9 << 20)
         bench.receive(from: 1, [.alive(AliveRecord(old))])
         #expect(bench.core.me.incarnation == 9 << 20 + 1)
     }
@@ -272,7 +273,7 @@ import Testing
 
     @Test func aRefusalFromAnAddressThatTheMemberHasLeftIsNoEvidence() {
         var bench = bench(knowing: 4)
-        let moved = Member(id: NodeID(high: 2, low: 1), name: "m2", address: Bench.address(9), incarnation: 2)
+        let moved = GossipMember(id: NodeID(high: 2, low: 1), name: "m2", address: Bench.address(9), incarnation: 2)
         bench.receive(from: 2, [.alive(AliveRecord(moved))])
         #expect(bench.kinds() == [.update])
         bench.feed(.refused(Bench.address(2)))
@@ -287,7 +288,7 @@ import Testing
         while bench.now < end && bench.state(1) == .alive {
             for (to, datagram) in try bench.sent() where to == 1 {
                 if case .ping(let sequence) = datagram.body, datagram.to == 1 {
-                    let other = Member(
+                    let other = GossipMember(
                         id: NodeID(high: 55, low: 1), name: "new", address: Bench.address(1), incarnation: 1)
                     bench.receive(.otherProcess(sequence: sequence, asked: 1), from: 55, [.alive(AliveRecord(other))])
                 }
@@ -498,7 +499,8 @@ import Testing
 
     @Test func addressesThatCanNotBeDialledAreRefused() {
         var bench = Bench()
-        let nowhere = Member(id: NodeID(high: 3, low: 1), name: "x", address: SocketAddress(host: .v4(0), port: 1))
+        let nowhere = GossipMember(
+            id: NodeID(high: 3, low: 1), name: "x", address: SocketAddress(host: .v4(0), port: 1))
         bench.receive(from: 3, [.alive(AliveRecord(nowhere))])
         #expect(bench.core.members.count == 1 && bench.core.counters.recordsRefused == 1)
     }

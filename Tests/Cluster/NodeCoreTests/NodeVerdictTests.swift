@@ -78,7 +78,7 @@ import Testing
 
     private struct Link {
         var watch = LinkWatch()
-        var member = Member(id: Trio.id(1), name: "n", address: .loopback(port: 1))
+        var member = GossipMember(id: Trio.id(1), name: "n", address: .loopback(port: 1))
         var now = MonotonicTime.zero
 
         mutating func test(_ times: Int, full: LinkTest.Outcome, small: LinkTest.Outcome = .delivered) -> [PeerFinding
@@ -108,7 +108,7 @@ import Testing
     @Test func restartsAndDeathsAreNoFaultsOfTheLink() {
         var link = Link()
         for start: UInt64 in 1...3 {
-            link.member.incarnation = start << Member.changeBits
+            link.member.incarnation = start << GossipMember.changeBits
             #expect(link.test(3, full: .notConnected) == [])
         }
         link.member.state = .suspect

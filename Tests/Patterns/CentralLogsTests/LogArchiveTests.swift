@@ -21,17 +21,17 @@ private final class Node {
             log: { [unowned self] in warnings.append($0) })
     }
 
-    func add(_ entries: [LogEntry], pod: String = "web-0") throws {
+    func add(_ entries: [StoredLogLine], pod: String = "web-0") throws {
         var writer = ByteWriter()
         for entry in entries { entry.encode(into: &writer) }
         let app = String(pod.prefix { $0 != "-" })
         let source = LogSource(pod: pod, node: "n0", workloads: ["deployment/" + app], labels: ["app": app])
-        try archive.add(LogSegment(holders: [], chunks: [try LogChunk(writer.bytes[...], from: source)]))
+        try archive.add(LogSegment(holders: [], chunks: [try LogBatch(writer.bytes[...], from: source)]))
     }
 }
 
-private func entry(_ time: UInt64, _ text: String, offset: UInt64 = 0) -> LogEntry {
-    LogEntry(time: time, offset: offset, stream: .stdout, container: "app", text: Array(text.utf8)[...])
+private func entry(_ time: UInt64, _ text: String, offset: UInt64 = 0) -> StoredLogLine {
+    StoredLogLine(time: time, offset: offset, stream: .stdout, container: "app", text: Array(text.utf8)[...])
 }
 
 /// All pages, each merged from the encoded pages of the nodes.
@@ -57,7 +57,7 @@ private func read(_ nodes: [Node], _ parameters: String = "", after mark: UInt64
         var written: [(key: LogKey, text: String)] = []
         for pod in ["web-0", "web-1", "db-0"] {
             var time: UInt64 = 1_000_000_000
-            let entries: [LogEntry] = (0..<100 as Range<UInt64>).map { offset in
+            let entries: [StoredLogLine] = (0..<100 as Range<UInt64>).map { offset in
                 time += UInt64.random(in: 0...1, using: &random) * 1_000_000_000
                 written.append((LogKey(time: time, pod: pod, container: "app", offset: offset), "\(pod) \(offset)"))
                 return entry(time, "\(pod) \(offset)", offset: offset)

@@ -17,8 +17,8 @@ import Wire
         let store = try LogStore(loop: EventLoop(), node: own, archive: archive, key: .random(), log: { _ in })
         defer { store.close() }
         var writer = ByteWriter()
-        LogEntry(time: 1, offset: 0, stream: .stdout, container: "app", text: [104]).encode(into: &writer)
-        let chunk = try LogChunk(writer.bytes[...], from: LogSource(pod: "p", node: "n", workloads: [], labels: [:]))
+        StoredLogLine(time: 1, offset: 0, stream: .stdout, container: "app", text: [104]).encode(into: &writer)
+        let chunk = try LogBatch(writer.bytes[...], from: LogSource(pod: "p", node: "n", workloads: [], labels: [:]))
         #expect(throws: CoterieError.self) {
             try store.answer(peer: .store, LogSegment(holders: [sender, former], chunks: [chunk]).encoded)
         }

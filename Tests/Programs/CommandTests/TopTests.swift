@@ -48,7 +48,7 @@ import Wire
     }
 
     @Test func graphsShowTheNewestValuesFromZeroToTheHighest() {
-        var history = History()
+        var history = TopHistory()
         for value in [9, 0, 1, 4, 8] { history.add(Double(value)) }
         #expect(history.graph(4, blocks: true) == " ▂▅█")
         #expect(history.graph(7, blocks: false) == "  @ :=#")

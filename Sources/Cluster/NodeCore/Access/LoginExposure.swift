@@ -33,7 +33,7 @@ struct LoginExposure {
 }
 
 extension NodeCore {
-    func isolation(of member: Member) -> NodeIsolation { GossipMeta(decoding: member.meta)?.isolation ?? [] }
+    func isolation(of member: GossipMember) -> NodeIsolation { GossipMeta(decoding: member.meta)?.isolation ?? [] }
 
     /// See ``LoginExposure/warning(for:user:)``.
     public func exposure(to role: Role, user: String?) -> String? {

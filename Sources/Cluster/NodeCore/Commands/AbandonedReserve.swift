@@ -22,7 +22,7 @@ public struct AbandonedReserve: Sendable {
         self.jobs = jobs
     }
 
-    var firstRelease: CommandKey { CommandKey(session: session, sequence: 1) }
+    var firstRelease: CommandIdentity { CommandIdentity(session: session, sequence: 1) }
 
     func releases(level: Int) -> [ClientCommand] {
         zip(firstRelease.sequence..., jobs).map { sequence, job in

@@ -7,7 +7,7 @@ import Queues
 import Wire
 
 /// The identity of a command, the same on every node.
-struct CommandKey: Hashable, Sendable {
+struct CommandIdentity: Hashable, Sendable {
     var session: SessionID
     var sequence: UInt64
     /// A hash of the request. It keeps two different requests that use the same idempotency key from sharing an answer

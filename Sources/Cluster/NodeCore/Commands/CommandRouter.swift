@@ -197,7 +197,7 @@ struct CommandRouter: Sendable {
     private mutating func take(
         _ item: LeaderCommands.Forwarded, _ state: ReplicatedState, _ around: Surroundings
     ) {
-        if let refusal = around.refusal, !leading.hasProposed(CommandKey(item.command)) {
+        if let refusal = around.refusal, !leading.hasProposed(CommandIdentity(item.command)) {
             return reply(item.id, .failure(refusal), to: item.from)
         }
         take(item.command, from: .peer(item.from, item.id), waitUntil: item.waitUntil, state, around)
@@ -282,7 +282,7 @@ struct CommandRouter: Sendable {
     ) {
         // Iterate over indices, because copying each element would cost as much as the rest of this loop.
         for index in results.indices {
-            if let id = owned.forwardedID(of: CommandKey(results[index].command)) {
+            if let id = owned.forwardedID(of: CommandIdentity(results[index].command)) {
                 if case .queue(.reserved(let jobs)) = results[index].result, !jobs.isEmpty {
                     // Only the leader knows whether it is releasing these jobs: see ``AbandonedReserve``.
                     owned.awaitReply(id, now: now)
@@ -342,7 +342,9 @@ struct CommandRouter: Sendable {
     }
 
     /// Cancels a forwarded command, because its client no longer waits.
-    mutating func cancel(_ key: CommandKey, from peer: NodeID, _ id: UInt64) { leading.cancel(key, .peer(peer, id)) }
+    mutating func cancel(_ key: CommandIdentity, from peer: NodeID, _ id: UInt64) {
+        leading.cancel(key, .peer(peer, id))
+    }
 
     // MARK: - Reads
 

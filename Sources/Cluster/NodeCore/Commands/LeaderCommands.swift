@@ -47,7 +47,7 @@ struct LeaderCommands: Sendable {
     static let parkedLimit = 200_000
     static let earlyLimit = 65_536
 
-    private var held: [CommandKey: Held] = [:]
+    private var held: [CommandIdentity: Held] = [:]
     /// Size of the job bodies in ``held``, which are not in the state yet.
     private(set) var bodyBytes = 0
     private(set) var gathered: GatheredCommands
@@ -59,7 +59,7 @@ struct LeaderCommands: Sendable {
     /// stay here until then. The others are proposed at once.
     private var early: [Forwarded] = []
     /// The retries of abandoned reserves that may still be held. Their origins know them by the first reserve's key.
-    private var retries: [CommandKey] = []
+    private var retries: [CommandIdentity] = []
     private let timeout: TimeSpan
 
     init(timeout: TimeSpan) {
@@ -72,9 +72,9 @@ struct LeaderCommands: Sendable {
     var earlyCount: Int { early.count }
     var isEmpty: Bool { held.isEmpty && gathered.isEmpty && early.isEmpty }
 
-    func holds(_ key: CommandKey) -> Bool { held[key] != nil }
+    func holds(_ key: CommandIdentity) -> Bool { held[key] != nil }
 
-    func hasProposed(_ key: CommandKey) -> Bool {
+    func hasProposed(_ key: CommandIdentity) -> Bool {
         if case .proposed = held[key]?.stage { true } else { false }
     }
 
@@ -103,7 +103,7 @@ struct LeaderCommands: Sendable {
         _ command: ClientCommand, from origin: LeaderOrigin, waitUntil: MonotonicTime?, _ state: ReplicatedState,
         isBehindAnswers: Bool, queueMemory: Int?, putRefusal: CoterieError? = nil, now: MonotonicTime
     ) -> Answer? {
-        let key = CommandKey(command)
+        let key = CommandIdentity(command)
         if held[key] != nil {
             let isOver = (waitUntil ?? now) <= now && !isBehindAnswers && !state.isFreeLease(command.command)
             return takeAgain(key, from: origin, waitUntil: waitUntil, endsWait: isOver, state, now: now)
@@ -113,7 +113,7 @@ struct LeaderCommands: Sendable {
                 holds(abandoned.firstRelease) || state.hasSession(abandoned.session)
             else { return Answer(origins: [origin], result: .success(reply)) }
             let retry: ClientCommand = abandoned.retry(of: command)
-            if !holds(CommandKey(retry)) { retries = retries.filter(holds) + [CommandKey(retry)] }
+            if !holds(CommandIdentity(retry)) { retries = retries.filter(holds) + [CommandIdentity(retry)] }
             // Until the releases are applied, the queue only seems empty.
             return take(
                 retry, from: origin, waitUntil: waitUntil, state,
@@ -155,7 +155,7 @@ struct LeaderCommands: Sendable {
     /// Handles a repetition of a command that this leader already holds. The repetition may have less time left to
     /// wait.
     private mutating func takeAgain(
-        _ key: CommandKey, from origin: LeaderOrigin, waitUntil: MonotonicTime?, endsWait: Bool,
+        _ key: CommandIdentity, from origin: LeaderOrigin, waitUntil: MonotonicTime?, endsWait: Bool,
         _ state: ReplicatedState, now: MonotonicTime
     ) -> Answer? {
         guard var known = held[key] else { return nil }
@@ -175,9 +175,9 @@ struct LeaderCommands: Sendable {
 
     /// Removes an origin that no longer waits for this command. A command that is already in the log still takes
     /// effect.
-    mutating func cancel(_ asked: CommandKey, _ origin: LeaderOrigin) {
-        early.removeAll { CommandKey($0.command) == asked && .peer($0.from, $0.id) == origin }
-        let key: CommandKey = retries.first { held[$0]?.origins.contains(origin) == true } ?? asked
+    mutating func cancel(_ asked: CommandIdentity, _ origin: LeaderOrigin) {
+        early.removeAll { CommandIdentity($0.command) == asked && .peer($0.from, $0.id) == origin }
+        let key: CommandIdentity = retries.first { held[$0]?.origins.contains(origin) == true } ?? asked
         guard var known = held[key] else { return }
         known.origins.removeAll { $0 == origin }
         held[key] = known
@@ -200,7 +200,7 @@ struct LeaderCommands: Sendable {
     /// command is parked. That happens if a copy logged by an earlier leader was applied meanwhile and found no job or
     /// lease.
     mutating func refused(_ command: ClientCommand) -> [LeaderOrigin] {
-        let key = CommandKey(command)
+        let key = CommandIdentity(command)
         guard hasProposed(key), let gone = held.removeValue(forKey: key) else { return [] }
         bodyBytes -= gone.addedBytes
         return gone.origins
@@ -212,7 +212,7 @@ struct LeaderCommands: Sendable {
     mutating func applied(_ applied: ReplicatedState.Applied, _ state: ReplicatedState, now: MonotonicTime)
         -> [LeaderOrigin]?
     {
-        let key = CommandKey(applied.command)
+        let key = CommandIdentity(applied.command)
         guard !held.isEmpty, var known = held.removeValue(forKey: key) else { return nil }
         bodyBytes -= known.addedBytes
         known.addedBytes = 0
@@ -255,7 +255,7 @@ struct LeaderCommands: Sendable {
     private mutating func releaseJobs(of applied: ReplicatedState.Applied, level: Int) {
         guard let abandoned = AbandonedReserve(session: applied.command.session, reply: applied.result) else { return }
         for release in abandoned.releases(level: level) {
-            held[CommandKey(release)] = Held(origins: [], stage: .proposed(waitUntil: nil))
+            held[CommandIdentity(release)] = Held(origins: [], stage: .proposed(waitUntil: nil))
             gathered.add(release)
         }
     }
@@ -291,7 +291,7 @@ struct LeaderCommands: Sendable {
 
     private mutating func wake(_ id: ParkedCommands.ID) {
         guard let item = parked.remove(id) else { return }
-        held[CommandKey(item.command)]?.stage = .proposed(waitUntil: item.until)
+        held[CommandIdentity(item.command)]?.stage = .proposed(waitUntil: item.until)
         gathered.add(item.command)
     }
 
@@ -312,7 +312,8 @@ struct LeaderCommands: Sendable {
                 wake(id)
                 return nil
             }
-            guard let command = parked.remove(id)?.command, let gone = held.removeValue(forKey: CommandKey(command))
+            guard let command = parked.remove(id)?.command,
+                let gone = held.removeValue(forKey: CommandIdentity(command))
             else { return nil }
             leaseWaiters.waitEnded(command.command, since: gone.since, now: now)
             return Answer(origins: gone.origins, result: .success(state.emptyHanded(command.command)))
@@ -323,8 +324,10 @@ struct LeaderCommands: Sendable {
 
     /// Forgets everything. Returns the origins of the commands that certainly reached no log.
     mutating func stopLeading() -> [LeaderOrigin] {
-        let proposed = gathered.commands.map { CommandKey($0) }.filter(hasProposed).flatMap { held[$0]?.origins ?? [] }
-        let waiting = parked.all.flatMap { held[CommandKey($0)]?.origins ?? [] }
+        let proposed = gathered.commands.map { CommandIdentity($0) }.filter(hasProposed).flatMap {
+            held[$0]?.origins ?? []
+        }
+        let waiting = parked.all.flatMap { held[CommandIdentity($0)]?.origins ?? [] }
         let neverLogged =
             early.map { LeaderOrigin.peer($0.from, $0.id) } + proposed
             + waiting.filter { if case .here = $0 { true } else { false } }

@@ -47,7 +47,7 @@ struct OwnedCommands: Sendable {
     /// The ids of forwarded commands, by the commands' identity. Excludes commands that may wait for a job or lease.
     /// This node answers the listed commands as soon as it applies their log entry, often before the leader's reply
     /// arrives. A reserve that got jobs is the exception.
-    private var forwarded: [CommandKey: UInt64] = [:]
+    private var forwarded: [CommandIdentity: UInt64] = [:]
     /// Commands to send as soon as there is a leader, oldest first. May still name commands that are gone.
     private var unsent: [UInt64] = []
     /// Commands whose wait ended with an empty result, newest last. A resent copy of such a command may still get a job,
@@ -105,24 +105,25 @@ struct OwnedCommands: Sendable {
     }
 
     /// The owned command with this identity, if it was forwarded to the leader.
-    func forwardedID(of key: CommandKey) -> UInt64? { forwarded.isEmpty ? nil : forwarded[key] }
+    func forwardedID(of key: CommandIdentity) -> UInt64? { forwarded.isEmpty ? nil : forwarded[key] }
 
     @discardableResult
     private mutating func forget(_ place: Dictionary<UInt64, Owned>.Index) -> Owned {
         let gone = commands.remove(at: place).value
         bodyBytes -= gone.command.command.addedBytes
-        if !forwarded.isEmpty, gone.command.wait == nil { forwarded[CommandKey(gone.command)] = nil }
+        if !forwarded.isEmpty, gone.command.wait == nil { forwarded[CommandIdentity(gone.command)] = nil }
         session.ended(gone.command)
         return gone
     }
 
     /// Forgets the commands whose origin matches, because nobody waits for them. `mayBeLogged` says whether a leader
     /// may already have the command.
-    mutating func cancel(_ matches: (CommandOrigin) -> Bool) -> [(id: UInt64, key: CommandKey, mayBeLogged: Bool)] {
+    mutating func cancel(_ matches: (CommandOrigin) -> Bool) -> [(id: UInt64, key: CommandIdentity, mayBeLogged: Bool)]
+    {
         commands.filter { matches($0.value.origin) }.keys.sorted().compactMap { id in
             guard let place = commands.index(forKey: id) else { return nil }
             let gone = forget(place)
-            return (id, CommandKey(gone.command), gone.mayBeLogged)
+            return (id, CommandIdentity(gone.command), gone.mayBeLogged)
         }
     }
 
@@ -169,7 +170,7 @@ struct OwnedCommands: Sendable {
         let timeout = isWaiting ? OwnedCommands.resendWaitingAfter : OwnedCommands.resendAfter
         commands.values[place].stage = .sent(resendAt: now + timeout)
         commands.values[place].openSends += 1
-        if command.wait == nil { forwarded[CommandKey(command)] = id }
+        if command.wait == nil { forwarded[CommandIdentity(command)] = id }
         // A timeout counts from the client's request, however often the command is sent.
         if let waitUntil { command.wait = max(.zero, waitUntil - now) }
         var writer = ByteWriter(capacity: 64 + command.command.weight)
@@ -253,10 +254,10 @@ struct OwnedCommands: Sendable {
     /// `overdue`. The caller passes the overdue ones to ``sendAgain(_:)``, unless this node is the leader and still
     /// holds them.
     mutating func sweep(isLeaderless: Bool, now: MonotonicTime) -> (
-        hopeless: [UInt64], overdue: [(id: UInt64, key: CommandKey)]
+        hopeless: [UInt64], overdue: [(id: UInt64, key: CommandIdentity)]
     ) {
         var hopeless: [UInt64] = []
-        var overdue: [(id: UInt64, key: CommandKey)] = []
+        var overdue: [(id: UInt64, key: CommandIdentity)] = []
         nextSweep = now + OwnedCommands.resendAfter / 2
         for (id, owned) in commands.sorted(by: { $0.key < $1.key }) {
             if isLeaderless && !owned.mayBeLogged && now - owned.askedAt >= OwnedCommands.leaderTimeout
@@ -265,7 +266,7 @@ struct OwnedCommands: Sendable {
                 hopeless.append(id)
             } else if case .sent(let resendAt) = owned.stage {
                 if now >= resendAt {
-                    overdue.append((id, CommandKey(owned.command)))
+                    overdue.append((id, CommandIdentity(owned.command)))
                 } else {
                     nextSweep = min(nextSweep, resendAt)
                 }
@@ -287,7 +288,7 @@ struct OwnedCommands: Sendable {
             precondition((owned.stage == .unsent) == listed.contains(id), "unsent commands are listed, others are not")
         }
         for (key, id) in forwarded {
-            precondition(commands[id].map { CommandKey($0.command) } == key, "a forwarded command is owned")
+            precondition(commands[id].map { CommandIdentity($0.command) } == key, "a forwarded command is owned")
         }
         precondition(bodyBytes == commands.values.reduce(0) { $0 + $1.command.command.addedBytes })
         session.checkInvariants()

@@ -55,8 +55,8 @@ struct ParkedCommands: Sendable {
     func first(_ count: Int, forTube tube: String) -> ArraySlice<ID> { tubes.first(count, for: tube) }
 
     /// The commands that wait for this lease, oldest first.
-    func all(forLease lease: String) -> [(id: ID, key: CommandKey)] {
-        leases.first(.max, for: lease).compactMap { id in commands[id].map { (id, CommandKey($0.command)) } }
+    func all(forLease lease: String) -> [(id: ID, key: CommandIdentity)] {
+        leases.first(.max, for: lease).compactMap { id in commands[id].map { (id, CommandIdentity($0.command)) } }
     }
 
     func command(_ id: ID) -> StateCommand? { commands[id]?.command.command }

@@ -32,7 +32,7 @@ struct LinkWatch: Sendable {
     private static let resultsNeeded: Int = 2
 
     private struct Link: Sendable {
-        var member: Member
+        var member: GossipMember
         /// Nil for a sound link.
         var finding: PeerFinding.Kind?
         /// The latest results that differ from `finding`.
@@ -80,7 +80,7 @@ struct LinkWatch: Sendable {
     func isListening(_ id: NodeID) -> Bool { links[id]?.isListening == true }
 
     /// Sets the members to watch. A member that has died, returned or restarted begins without a finding.
-    mutating func follow(_ members: [Member]) {
+    mutating func follow(_ members: [GossipMember]) {
         let earlier: [NodeID: Link] = links
         links = [:]
         for member in members {
@@ -133,9 +133,9 @@ struct LinkWatch: Sendable {
     }
 }
 
-extension Member {
+extension GossipMember {
     /// The lower bits of an incarnation count the changes of one process, and the others the node's starts.
     static let changeBits: UInt64 = 20
 
-    var startCounter: UInt64 { incarnation >> Member.changeBits }
+    var startCounter: UInt64 { incarnation >> GossipMember.changeBits }
 }

@@ -8,7 +8,7 @@ extension NodeVerdict {
         "its fault may return, so it must work for up to three minutes before it gets new pods"
 
     /// The text that follows "node NAME is unhealthy:" for a node that is unfit or marked.
-    func reason(for member: Member, name: (NodeID) -> String) -> String {
+    func reason(for member: GossipMember, name: (NodeID) -> String) -> String {
         switch unfit[member.id] {
         case .disk(let ailment): ailment.text
         case .link: "\(linkText(of: member.id, name: name)) (TCP port \(member.address.port))"

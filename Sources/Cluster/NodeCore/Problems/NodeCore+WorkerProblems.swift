@@ -5,7 +5,7 @@ import ScatterJobs
 
 extension NodeCore {
     mutating func followRestarts() {
-        let workers: [Member] = membership.members.filter { $0.workerImage != nil }
+        let workers: [GossipMember] = membership.members.filter { $0.workerImage != nil }
         for member in workers where member.state == .left { health.workerRestarts.left(member.name) }
         for (name, present) in Dictionary(grouping: workers.filter(\.state.isPresent), by: \.name) {
             // Two processes with one name are a restart that gossip has not settled yet.

@@ -52,7 +52,7 @@ extension NodeCore {
         if options.hasContainerWorkers { followRestarts() }
     }
 
-    private func faults(of member: Member) -> [NodeFault.Cause] {
+    private func faults(of member: GossipMember) -> [NodeFault.Cause] {
         let meta: GossipMeta? = GossipMeta(decoding: member.meta)
         // Check the gossiped role too, because the log forgets an absent worker node long before gossip does.
         let isWorker: Bool = state.scheduling.has(.worker, member.id) || meta?.role == .worker
@@ -80,7 +80,7 @@ extension NodeCore {
         return fitness.links.isListening(id) ? .frozen : .down
     }
 
-    private func logOrLinkFault(of member: Member) -> NodeFault.Cause? {
+    private func logOrLinkFault(of member: GossipMember) -> NodeFault.Cause? {
         let verdict: NodeVerdict = fitness.verdict
         if verdict.blamed.contains(member.id) {
             return .badLinks(member.address, verdict.linkText(of: member.id, name: displayName))
@@ -92,7 +92,7 @@ extension NodeCore {
 
     /// The faults of all members. Leaves out a dead node that was removed, or whose name a live node has taken.
     func nodeFaults(_ time: ProblemList.Time) -> [NodeFault] {
-        let members: [Member] = membership.members
+        let members: [GossipMember] = membership.members
         let present = Set(members.filter(\.state.isPresent).map(\.name))
         return members.flatMap { member -> [NodeFault] in
             guard member.state.isPresent || !present.contains(member.name) && !state.scheduling.isRetired(member.id)

@@ -34,12 +34,12 @@ struct LinkedLayers {
         func failure() -> CoterieError {
             writeFailure("cannot take \(path.text.debugDescription) from the node's cache")
         }
-        guard let stamp = FileStamp(source) else { throw failure() }
+        guard let stamp = PathStatus(source) else { throw failure() }
         if isPackages {
             shared.insert(path)
             mkdir((work / LinkedLayers.clientFolder).c, 0o755)
         }
-        let earlier: FileStamp? = FileStamp(target)
+        let earlier: PathStatus? = PathStatus(target)
         if let earlier, !earlier.isDirectory || !stamp.isDirectory { target.remove() }
         guard stamp.isDirectory else {
             let isSafe: Bool = !isShared && !isPackages || LinkedLayers.protect(source, stamp)
@@ -56,7 +56,7 @@ struct LinkedLayers {
     }
 
     /// Makes a file read-only. Returns whether that keeps commands from writing to it.
-    private static func protect(_ file: RawPath, _ stamp: FileStamp) -> Bool {
+    private static func protect(_ file: RawPath, _ stamp: PathStatus) -> Bool {
         guard geteuid() != 0, stamp.kind == S_IFREG else { return false }
         return stamp.permissions & 0o222 == 0 || chmod(file.c, stamp.permissions & ~0o222) == 0
     }

@@ -22,7 +22,7 @@ struct MemoryFiles: Sendable {
         var pending: [RawPath] = mounts.filter { $0.isWritableMemory && !$0.point.hasPrefix("/run/coterie/") }
             .map { RawPath($0.point) }
         while let path = pending.popLast(), let count = changes?.count {
-            guard let stamp = FileStamp(path), stamp.kind != S_IFCHR else { continue }
+            guard let stamp = PathStatus(path), stamp.kind != S_IFCHR else { continue }
             changes?[path] = stamp.isDirectory ? 0 : stamp.changed
             if stamp.isDirectory { pending += path.entries().map { path / $0 }.filter { !points.contains($0) } }
             if count >= MemoryFiles.entryLimit { changes = nil }

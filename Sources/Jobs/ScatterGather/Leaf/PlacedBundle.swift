@@ -87,7 +87,7 @@ final class PlacedBundle: @unchecked Sendable {
         var path = RawPath()
         for name in entry.path.pathComponents() {
             path = path / RawPath(name)
-            guard FileStamp(RawPath(directory) / path) == nil else { continue }
+            guard PathStatus(RawPath(directory) / path) == nil else { continue }
             if !isBelowLastRoot(path) { roots.append(PlacedPath(path, in: directory)) }
             try writer?.take([UInt8](repeating: 0, count: padding) + entry.header)
             padding = if case .file(let bytes) = entry.kind { TarEntry.padding(after: bytes) } else { 0 }

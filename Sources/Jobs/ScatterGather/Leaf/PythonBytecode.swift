@@ -16,12 +16,12 @@ struct PythonBytecode {
     /// A directory that has changed within this many nanoseconds may change again without getting a new timestamp.
     private static let clockTick: Int64 = 20_000_000
 
-    private var seen: [RawPath: FileStamp] = [:]
+    private var seen: [RawPath: PathStatus] = [:]
 
     /// Sets the flags of each `.pyc` file in a `__pycache__` directory, and removes the files that cannot take them.
     /// Blocks.
     mutating func requireSourceHashes(in cache: RawPath) {
-        guard let stamp = FileStamp(cache), stamp.isDirectory, stamp != seen[cache] else { return }
+        guard let stamp = PathStatus(cache), stamp.isDirectory, stamp != seen[cache] else { return }
         if ArrivalTimes.fileClock - stamp.changed > PythonBytecode.clockTick { seen[cache] = stamp }
         for name in cache.entries() where name.text.hasSuffix(".pyc") && !PythonBytecode.setFlags(of: cache / name) {
             (cache / name).remove()

@@ -37,7 +37,7 @@ struct RestoredTree {
     /// The overlay's list of changes; nil if the files are this leaf's own copies.
     private let changes: RawPath?
     /// The known entries of the directories that have been compared.
-    private var known: [RawPath: [RawPath: FileStamp]] = [:]
+    private var known: [RawPath: [RawPath: PathStatus]] = [:]
     /// The paths of each file that has several hard links, by the inode that the file had before the first shard.
     private var hardLinks: [UInt64: [(folder: RawPath, name: RawPath)]] = [:]
     private var hasRestored: Bool = false
@@ -51,11 +51,11 @@ struct RestoredTree {
 
     // MARK: - Finding changes
 
-    private mutating func knownEntries(of folder: RawPath) -> [RawPath: FileStamp] {
+    private mutating func knownEntries(of folder: RawPath) -> [RawPath: PathStatus] {
         if let entries = known[folder] { return entries }
-        var entries: [RawPath: FileStamp] = [:]
+        var entries: [RawPath: PathStatus] = [:]
         for name in (originals / folder).entries() {
-            entries[name] = FileStamp(originals / folder / name)
+            entries[name] = PathStatus(originals / folder / name)
             entries[name]?.changed = RestoredTree.notCompared
         }
         known[folder] = entries
@@ -63,13 +63,13 @@ struct RestoredTree {
     }
 
     /// The names in a directory that may differ from its known entries.
-    private func suspects(in folder: RawPath, _ entries: [RawPath: FileStamp]) -> Set<RawPath> {
+    private func suspects(in folder: RawPath, _ entries: [RawPath: PathStatus]) -> Set<RawPath> {
         if let changes {
             let changed: Set<RawPath> = Set((changes / folder).entries())
             // If a directory was removed and recreated, the overlay hides all its shipped entries without listing them
             // as changes. So trust the list only if an unlisted entry still exists.
             let untouched: RawPath? = entries.keys.first { !changed.contains($0) }
-            if untouched.map({ FileStamp(top / folder / $0) != nil }) ?? true { return changed }
+            if untouched.map({ PathStatus(top / folder / $0) != nil }) ?? true { return changed }
         }
         let names: Set<RawPath> = Set((top / folder).entries()).union(entries.keys)
         guard !mounts.isEmpty else { return names }
@@ -85,11 +85,11 @@ struct RestoredTree {
     }
 
     private mutating func keepChanges(in folder: RawPath, _ additions: Additions) throws(CoterieError) {
-        let before: [RawPath: FileStamp] = knownEntries(of: folder)
+        let before: [RawPath: PathStatus] = knownEntries(of: folder)
         for name in suspects(in: folder, before) where !kept.contains(folder / name) {
             let path: RawPath = folder / name
             known[folder]?[name] = nil
-            guard let stamp = FileStamp(top / path) else { continue }
+            guard let stamp = PathStatus(top / path) else { continue }
             let isNew: Bool = before[name]?.isDirectory != stamp.isDirectory
             var isRestored: Bool = stamp.isDirectory || stamp.kind == S_IFREG || stamp.kind == S_IFLNK
             if case .kept = additions, isNew { isRestored = false }
@@ -132,7 +132,7 @@ struct RestoredTree {
             discarded += contents.written()
             (top / path).remove()
         }
-        let entries: [RawPath: FileStamp] = knownEntries(of: folder)
+        let entries: [RawPath: PathStatus] = knownEntries(of: folder)
         for name in suspects(in: folder, entries) {
             let path: RawPath = folder / name
             let target: RawPath = top / folder / name
@@ -144,7 +144,7 @@ struct RestoredTree {
                 }
                 continue
             }
-            let found = FileStamp(target)
+            let found = PathStatus(target)
             if stamp.isDirectory {
                 if found?.isDirectory != true {
                     discard(path)
@@ -156,12 +156,12 @@ struct RestoredTree {
                 if needsOpening { chmod(target.c, 0o700) }
                 try restore(path, &discarded)
                 if needsOpening { chmod(target.c, stamp.permissions) }
-                if FileStamp(target)?.modified != stamp.modified {
+                if PathStatus(target)?.modified != stamp.modified {
                     _ = setModificationTime(stamp.modified, of: target.c)
                 }
             } else if found != stamp {
                 if stamp.changed == RestoredTree.notCompared, let found { stamp.inode = found.inode }
-                guard FileStamp(originals / path) != nil else {
+                guard PathStatus(originals / path) != nil else {
                     throw CoterieError(.failed, "a shard has changed \(target.text), of which there is no copy")
                 }
                 if found?.isWritten(since: stamp) == true { discard(path) }
@@ -172,7 +172,7 @@ struct RestoredTree {
     }
 
     private mutating func noteRestored(_ name: RawPath, in folder: RawPath) {
-        guard let stamp = FileStamp(top / folder / name) else { return }
+        guard let stamp = PathStatus(top / folder / name) else { return }
         known[folder]?[name] = stamp
         lastChange = max(lastChange, stamp.changed)
         hasRestored = true

@@ -23,7 +23,7 @@ struct SetupDetails: Sendable {
 
     init(variables: [String: String?]) { self.variables = variables }
 
-    mutating func note(_ path: String, _ stamp: FileStamp) {
+    mutating func note(_ path: String, _ stamp: PathStatus) {
         guard stamp.kind != S_IFLNK else { return }
         let isArchived: Bool = stamp.permissions <= 0o777 && (!stamp.isDirectory || stamp.mode & 0o700 == 0o700)
         if !isArchived { modes[path] = stamp.permissions }

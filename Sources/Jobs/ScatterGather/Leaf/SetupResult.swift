@@ -48,13 +48,13 @@ struct SetupResult: Sendable {
         let present: Set<RawPath> = Set((top / folder).entries())
         let changed: Set<RawPath> = isOverlay ? Set((RawPath(NodeFiles.changes) / folder).entries()) : present
         let shipped: [RawPath] =
-            isOverlay && FileStamp(originals / folder)?.isDirectory == true ? (originals / folder).entries() : []
+            isOverlay && PathStatus(originals / folder)?.isDirectory == true ? (originals / folder).entries() : []
         for name in shipped where !present.contains(name) {
             try append(folder / name, TreeWriter.removalKind, mode: 0, modified: nil)
         }
         for name in present where changed.contains(name) {
             let path: RawPath = folder / name
-            guard let stamp = FileStamp(top / path) else { continue }
+            guard let stamp = PathStatus(top / path) else { continue }
             let kind: TarEntry.Kind
             if stamp.isDirectory {
                 kind = .directory

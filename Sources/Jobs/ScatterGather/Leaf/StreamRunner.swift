@@ -53,7 +53,7 @@ final class StreamRunner: ShardRunner {
     /// How many of the next answers were under way during a kill for memory that the program shows no sign of.
     private var doubtedAnswers: Int = 0
     private var sharedMemory: SharedMemoryWatch?
-    private var disk: DiskWatch?
+    private var disk: FreeSpaceWatch?
     /// When the working directory may be searched for written files again.
     private var nextSearch: ContinuousClock.Instant = .now
     private let timer: LoopTimer
@@ -125,7 +125,7 @@ final class StreamRunner: ShardRunner {
             spec.withholding(spec.environment.merging(options.variables) { $1 }))
         kills = KillWatch(loop: loop)
         sharedMemory = SharedMemoryWatch()
-        disk = DiskWatch(options.scratch, loop: loop)
+        disk = FreeSpaceWatch(options.scratch, loop: loop)
         let process = try StreamProcess(
             loop: loop,
             options: CommandProcess.options(

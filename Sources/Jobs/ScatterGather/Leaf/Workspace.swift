@@ -37,7 +37,7 @@ final class Workspace: @unchecked Sendable {
     /// Detects writes to the parts of the working directory that are not restored after each shard.
     private var watch: DirectoryWatch
     private let mountWatch: MountWatch = MountWatch()
-    private var placed: (input: PlacedPath, stamp: FileStamp?)?
+    private var placed: (input: PlacedPath, stamp: PathStatus?)?
     private var arriving: RawPath?
 
     init(scratch: String) throws(CoterieError) {
@@ -147,13 +147,13 @@ final class Workspace: @unchecked Sendable {
         let head = FileShardHead(decoding: beginning[...])
         let start = UInt64(beginning.prefix { $0 != 0 }.count + 1)
         let target: RawPath = work / RawPath(head.path)
-        if isShippable(head.path), FileStamp(target) != nil {
+        if isShippable(head.path), PathStatus(target) != nil {
             if try Workspace.file(target, equals: shard, from: start) { return head.path }
             throw PlacedBundle.conflict(head.path)
         }
         var offset: UInt64 = start
         defer {
-            if isShippable(head.path) { placed = (PlacedPath(RawPath(head.path), in: directory), FileStamp(target)) }
+            if isShippable(head.path) { placed = (PlacedPath(RawPath(head.path), in: directory), PathStatus(target)) }
         }
         repeat {
             let bytes = try shard.read(at: offset, limit: 1 << 20)
@@ -192,7 +192,7 @@ final class Workspace: @unchecked Sendable {
     }
 
     /// What has been written since the last call.
-    func writtenFiles() -> [RawPath] { watch.written().filter { FileStamp(work / $0) != nil } }
+    func writtenFiles() -> [RawPath] { watch.written().filter { PathStatus(work / $0) != nil } }
 
     // MARK: - After a shard
 
@@ -203,7 +203,7 @@ final class Workspace: @unchecked Sendable {
         var folders: [RawPath] = [RawPath()]
         while let folder = folders.popLast() {
             for name in (RawPath(output) / folder).entries() {
-                guard let stamp = FileStamp(RawPath(output) / folder / name) else { continue }
+                guard let stamp = PathStatus(RawPath(output) / folder / name) else { continue }
                 guard stamp.isDirectory else { return folder / name }
                 folders.append(folder / name)
             }
@@ -216,14 +216,14 @@ final class Workspace: @unchecked Sendable {
         var discarded: [RawPath] = []
         tree.mounts = mountWatch.points()
         for index in neighbours.indices { neighbours[index].mounts = tree.mounts }
-        if let placed, placed.input.isInSameDirectory, let stamp = FileStamp(work / placed.input.path) {
+        if let placed, placed.input.isInSameDirectory, let stamp = PathStatus(work / placed.input.path) {
             if placed.stamp.map(stamp.isWritten(since:)) ?? true { discarded.append(placed.input.path) }
             (work / placed.input.path).remove()
         }
         placed = nil
         // Scripts for batch systems often end by removing `$TMPDIR`.
         for case let path? in [directory, output, PlainContainer.temporary] where !tree.mounts.contains(RawPath(path)) {
-            let stamp = FileStamp(RawPath(path))
+            let stamp = PathStatus(RawPath(path))
             if stamp?.isDirectory != true {
                 unlink(path)
                 try makeDirectory(path, mode: 0o755)

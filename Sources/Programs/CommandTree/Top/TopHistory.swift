@@ -2,7 +2,7 @@
 import Model
 
 /// The latest values of a statistic, one for each refresh.
-struct History {
+struct TopHistory {
     private static let limit = 120
     private(set) var values: [Double] = []
 
@@ -10,7 +10,7 @@ struct History {
 
     mutating func add(_ value: Double) {
         values.append(value)
-        if values.count > History.limit { values.removeFirst() }
+        if values.count > TopHistory.limit { values.removeFirst() }
     }
 
     private static let blocks: [Character] = ["▁", "▂", "▃", "▄", "▅", "▆", "▇", "█"]
@@ -21,7 +21,7 @@ struct History {
     func graph(_ width: Int, blocks hasBlocks: Bool) -> String {
         let shown = values.suffix(width)
         let highest = shown.max() ?? 0
-        let marks = hasBlocks ? History.blocks : History.letters
+        let marks = hasBlocks ? TopHistory.blocks : TopHistory.letters
         let graph = shown.map { value -> Character in
             guard value > 0, highest > 0 else { return " " }
             return marks[min(marks.count - 1, Int(value / highest * Double(marks.count - 1) + 0.5))]
@@ -33,7 +33,7 @@ struct History {
 /// How fast a counter rises.
 struct Rate {
     private var last: (time: MonotonicTime, total: Double)?
-    private(set) var history = History()
+    private(set) var history = TopHistory()
 
     var perSecond: Double { history.last }
 

@@ -236,7 +236,7 @@ struct TopScreen {
         let node = status["node"]?.string("name") ?? ""
         let load = Int((statistics.load.perSecond * 100).rounded())
         first.add("  asked \(node): \(load)% of a core, \(shortNumber(statistics.memory))B", .faint)
-        func statistic(_ name: String, _ value: String, _ history: History) -> TopLine {
+        func statistic(_ name: String, _ value: String, _ history: TopHistory) -> TopLine {
             var line = TopLine(name.padded(to: 10))
             line.add(value.padded(to: 7, atRight: false) + " ", .strong)
             line.add(history.graph(max(8, min(60, columns / 2 - 22)), blocks: statistics.hasBlocks), .good)

@@ -46,8 +46,8 @@ struct TopStatistics {
     private(set) var status = JSONValue.null
     private(set) var puts = Rate()
     private(set) var deletes = Rate()
-    private(set) var ready = History()
-    private(set) var reserved = History()
+    private(set) var ready = TopHistory()
+    private(set) var reserved = TopHistory()
     /// The share of one core that the answering node's event loop uses.
     private(set) var load = Rate()
     private(set) var memory = 0.0
@@ -56,7 +56,7 @@ struct TopStatistics {
     private var tubePuts: [String: Rate] = [:]
     private var tubeDeletes: [String: Rate] = [:]
     private var shards: [String: WorkRate] = [:]
-    private var roundTrips: [String: History] = [:]
+    private var roundTrips: [String: TopHistory] = [:]
 
     init(hasBlocks: Bool) { self.hasBlocks = hasBlocks }
 
@@ -85,12 +85,12 @@ struct TopStatistics {
             titles: ["NAME", "STATE", "ROLE", "PODS"] + UsageText.nodeTitles + [
                 "RTT", "", "ADDRESS", "VERSION", "TAGS",
             ])
-        var seen: [String: History] = [:]
+        var seen: [String: TopHistory] = [:]
         for member in members {
             let id = member.string("id")
             let name = member.string("name")
             let trip = member["rttMilliseconds"]?.doubleValue
-            var trips = roundTrips[id] ?? History()
+            var trips = roundTrips[id] ?? TopHistory()
             trips.add(trip ?? 0)
             seen[id] = trips
             let role = member.string("role")

@@ -9,7 +9,7 @@ import ScatterGather
 extension ScatterCommand {
     /// - Parameter begun: the bytes that were already read from standard input.
     func submitLegacyJob(
-        _ spec: ScatterGatherSpec, _ plan: ScatterInput, _ begun: [UInt8], _ support: ScatterSupport,
+        _ spec: ScatterGatherSpec, _ plan: CommandLineInput, _ begun: [UInt8], _ support: ScatterSupport,
         _ client: ClusterClient, _ loop: EventLoop
     ) async throws {
         try spec.requireOnlyLegacyOptions(

@@ -119,13 +119,13 @@ extension Agent {
 
     // MARK: - All nodes
 
-    private typealias Part = (member: Member, answer: Result<JSONValue, CoterieError>)
+    private typealias Part = (member: GossipMember, answer: Result<JSONValue, CoterieError>)
 
     private func clusterUsage(_ query: UsageQuery) async throws(CoterieError) -> JSONValue {
-        let all: [Member] = core.membership.members.filter { $0.state != .left }
+        let all: [GossipMember] = core.membership.members.filter { $0.state != .left }
         // A node that was replaced by one of the same name stays a member for a while. List only the live one.
         let living: Set<String> = Set(all.filter(\.state.isPresent).map(\.name))
-        let members: [Member] = all.filter {
+        let members: [GossipMember] = all.filter {
             ($0.state.isPresent || !living.contains($0.name)) && query.node ?? $0.name == $0.name
         }.sorted { $0.name < $1.name }
         if let node = query.node, members.isEmpty { throw CoterieError(.notFound, "there is no node \(node)") }
@@ -138,9 +138,9 @@ extension Agent {
         return jobDocument(job, await parts(query.subject, of: members))
     }
 
-    private func parts(_ subject: UsageQuery.Subject, of members: [Member]) async -> [Part] {
+    private func parts(_ subject: UsageQuery.Subject, of members: [GossipMember]) async -> [Part] {
         usage.peers.close(except: core.membership.members.filter(\.state.isPresent).map(\.address))
-        let byID: [NodeID: Member] = Dictionary(members.map { ($0.id, $0) }) { $1 }
+        let byID: [NodeID: GossipMember] = Dictionary(members.map { ($0.id, $0) }) { $1 }
         let asked = askEach(members.map(\.id), on: loop) { [self] id throws(CoterieError) -> JSONValue in
             guard id != directory.id, let member = byID[id] else { return .object(try await ownUsage(subject)) }
             return try await usagePart(subject, of: member)
@@ -156,7 +156,9 @@ extension Agent {
 
     /// Queries one node for its own usage. The message of a thrown error is shown to users as the reason why the usage
     /// is unknown.
-    private func usagePart(_ subject: UsageQuery.Subject, of member: Member) async throws(CoterieError) -> JSONValue {
+    private func usagePart(_ subject: UsageQuery.Subject, of member: GossipMember) async throws(CoterieError)
+        -> JSONValue
+    {
         guard member.state.isPresent else { throw CoterieError(.unavailable, "it is down") }
         let peer = usage.peers.client(at: member.address, key: watches.key)
         let query: Query = .usage(UsageQuery(subject, isLocal: true))

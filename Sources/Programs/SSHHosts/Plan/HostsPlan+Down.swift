@@ -4,7 +4,7 @@ import Model
 
 extension HostsPlan {
     private var identities: [NodeIdentity] { hosts.filter(cluster.owns).compactMap(\.identity) }
-    private var members: [MemberState] { identities.flatMap { $0.live?.members ?? [] } }
+    private var members: [MemberAnswer] { identities.flatMap { $0.live?.members ?? [] } }
 
     func down(deleting: Bool) throws(CoterieError) -> [HostAction] {
         try requireOneCluster()

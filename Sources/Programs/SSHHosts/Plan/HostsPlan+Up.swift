@@ -50,7 +50,7 @@ extension HostsPlan {
 
     /// Decides about the other hosts, once the cluster has a leader. A removed node can never run again: its host is
     /// forgotten, or reset to join as a new node if the command names it.
-    func join(status: AgentStatus, members: [MemberState]) -> [HostAction] {
+    func join(status: AgentStatus, members: [MemberAnswer]) -> [HostAction] {
         hosts.map { host in
             guard host.node == nil || host.failure != nil else { return .leave }
             let isRemoved: Bool = cluster.isRemoved(host, status: status)

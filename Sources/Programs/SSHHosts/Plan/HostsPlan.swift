@@ -38,7 +38,7 @@ struct HostsPlan {
     func hasOurNode(_ host: HostState) -> Bool { cluster.owns(host) && host.hasNode }
 
     /// The error if the host lacks its node although that runs, because its name means another machine here.
-    func namesake(_ host: HostState, members: [MemberState], code: CoterieError.Code, hint: String) -> CoterieError? {
+    func namesake(_ host: HostState, members: [MemberAnswer], code: CoterieError.Code, hint: String) -> CoterieError? {
         guard !cluster.owns(host), let entry = host.entry,
             members.contains(where: { $0.id == entry.id && $0.state == "alive" })
         else { return nil }

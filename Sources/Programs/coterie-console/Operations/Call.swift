@@ -74,7 +74,7 @@ final class Call {
             members.value(name, number.map { .int($0) } ?? .string(text))
         }
         parameters = .object(members)
-        try Schema.object(operation.parameters).check(parameters, at: "")
+        try APISchema.object(operation.parameters).check(parameters, at: "")
         guard
             try contentEncoding() == nil || ["/input", "/shards", "/direct"].contains(where: operation.path.hasSuffix)
                 || parameters["pieces"] != nil

@@ -5,23 +5,26 @@ import Wire
 
 /// The body of `POST /v1/gathers`, or the parameters of `PUT /v1/gathers/ID/input`.
 struct JobRequest {
-    private static let recordFields: [Field] = [
-        Field(name: "records", schema: .string, isRequired: false, text: "lines, nul, csv, lines:N or start:PREFIX."),
-        Field(
+    private static let recordFields: [APIField] = [
+        APIField(
+            name: "records", schema: .string, isRequired: false, text: "lines, nul, csv, lines:N or start:PREFIX."),
+        APIField(
             name: "header", schema: .integer(JobOptions.headerRange), isRequired: false,
             text: "Number of lines that every shard gets as its header."),
     ]
-    private static let identityField: Field = Field(
+    private static let identityField: APIField = APIField(
         name: "hereIdentity", schema: .string, isRequired: false,
         text: "INODE:CTIME of the directory here, in nanoseconds. Only nodes that see this directory run the job.")
-    private static let umaskField: Field = Field(
+    private static let umaskField: APIField = APIField(
         name: "hereUmask", schema: .integer(0...0o777), isRequired: false,
         text: "With here: the umask of the job's commands, as a number. Default 18, which is 022.")
-    private static let decompressField: Field = Field(
+    private static let decompressField: APIField = APIField(
         name: "decompress", schema: .boolean, isRequired: false,
         text: "With fromJob: whether its output is decompressed.")
-    static let schema = Schema.object(JobOptions.fields + recordFields + [identityField, umaskField, decompressField])
-    static let inputParameters: [Field] = recordFields + [.optional("decompress", .flag), .optional("folders", .flag)]
+    static let schema = APISchema.object(
+        JobOptions.fields + recordFields + [identityField, umaskField, decompressField])
+    static let inputParameters: [APIField] =
+        recordFields + [.optional("decompress", .flag), .optional("folders", .flag)]
 
     private(set) var spec: ScatterGatherSpec
     private(set) var template: ManifestFile?

@@ -9,8 +9,8 @@ import ScatterJobs
 import Security
 import Wire
 
-extension Schema {
-    static let job = Schema.document([
+extension APISchema {
+    static let job = APISchema.document([
         .required("id", .string),
         .required("state", .choice(["running", "succeeded", "partial", "failed", "cancelled"])),
         .optional("run", .count), .optional("mine", .boolean), .optional("warnings", .list(.string, limit: .max)),

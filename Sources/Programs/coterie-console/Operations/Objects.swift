@@ -6,8 +6,8 @@ import Wire
 
 extension Operation {
     private static let manifest = Content.bytes("application/yaml")
-    private static let name: [Field] = [.required("kind", .string), .required("name", .string)]
-    private static let deletedObject: [Field] = name + [.optional("keptFor", .list(.string, limit: .max))]
+    private static let name: [APIField] = [.required("kind", .string), .required("name", .string)]
+    private static let deletedObject: [APIField] = name + [.optional("keptFor", .list(.string, limit: .max))]
     private static let deleted = Content.json(
         .object([.required("objects", .list(.object(deletedObject), limit: .max))]))
 

@@ -9,7 +9,7 @@ enum OpenAPI {
             let methods = Operation.all.filter { $0.path == path }
             paths.value(path, .object(methods.map { .init($0.method.lowercased(), describe($0)) }))
         }
-        let error = Schema.object([
+        let error = APISchema.object([
             .required("code", .choice(CoterieError.Code.allCases.map(\.rawValue))), .required("message", .string),
             .required("hint", .nullable(.string)),
         ])
@@ -26,7 +26,7 @@ enum OpenAPI {
     }
 
     private static func describe(_ operation: Operation) -> JSONValue {
-        func parameter(_ field: Field, in place: JSONValue) -> JSONValue {
+        func parameter(_ field: APIField, in place: JSONValue) -> JSONValue {
             [
                 "name": .string(field.name), "in": place, "required": .bool(field.isRequired),
                 "schema": field.schema.document,

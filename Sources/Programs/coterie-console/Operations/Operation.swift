@@ -17,7 +17,7 @@ struct Operation: Sendable {
     }
 
     enum Content {
-        case json(Schema)
+        case json(APISchema)
         /// Anything else, by its media type.
         case bytes(String)
     }
@@ -27,7 +27,7 @@ struct Operation: Sendable {
     let path: String
     let summary: String
     var access = Access.token
-    var parameters: [Field] = []
+    var parameters: [APIField] = []
     var body: Content?
     var status = 200
     let response: Content

@@ -10,7 +10,7 @@ import ScatterJobs
 import Wire
 
 final class PieceBody {
-    static let parameter = Field.optional("pieces", .choice(["1", "decompressed"]))
+    static let parameter = APIField.optional("pieces", .choice(["1", "decompressed"]))
     private static let referenceBit: UInt32 = 1 << 31
 
     private let handle: JobHandle

@@ -1,8 +1,8 @@
 // The JSON schemas of the cluster's list of problems, of its flows, and of the request statistics of standing services
 // (ScatterGathers whose shards keep running and answer requests).
 
-extension Schema {
-    private static let problem: Schema = .document([
+extension APISchema {
+    private static let problem: APISchema = .document([
         .required("kind", .string),
         .required("object", .document([.required("kind", .string), .required("name", .string)])),
         .required("message", .string), .required("since", .nullable(.string)),
@@ -10,13 +10,13 @@ extension Schema {
         .required("command", .string),
     ])
 
-    static let problems: Schema = .document([
+    static let problems: APISchema = .document([
         .required("total", .count), .required("items", .list(problem, limit: .max)),
         .optional("notices", .document([.required("total", .count), .required("items", .list(problem, limit: .max))])),
     ])
 
-    private static let measure: Schema = .number(0...1e15)
-    private static let serviceTraffic: Schema = .document([
+    private static let measure: APISchema = .number(0...1e15)
+    private static let serviceTraffic: APISchema = .document([
         .required("name", .string), .required("roots", .count), .required("reportingRoots", .count),
         .required("requests", .count), .required("requestsPerSecond", measure), .required("partial", .count),
         .required("failed", .count), .required("p50Milliseconds", .nullable(measure)),
@@ -25,9 +25,9 @@ extension Schema {
             "missingShards", .list(.document([.required("shard", .count), .required("answers", .count)]), limit: .max)),
     ])
 
-    static let traffic: Schema = .document([.required("items", .list(serviceTraffic, limit: .max))])
+    static let traffic: APISchema = .document([.required("items", .list(serviceTraffic, limit: .max))])
 
-    private static let flow: Schema = .document([
+    private static let flow: APISchema = .document([
         .required("object", .document([.required("kind", .string), .required("name", .string)])),
         .required("container", .nullable(.string)), .required("node", .string), .required("name", .string),
         .required("unit", .string), .required("policy", .string), .required("taken", .count),
@@ -36,7 +36,7 @@ extension Schema {
         .required("blocker", .nullable(.string)), .required("trouble", .nullable(.document([]))),
     ])
 
-    static let flows: Schema = .document([
+    static let flows: APISchema = .document([
         .required("items", .list(flow, limit: .max)), .required("unknown", .list(.string, limit: .max)),
     ])
 }

@@ -8,12 +8,12 @@ import Queues
 import Wire
 
 extension Operation {
-    private static let priority = Field.optional("priority", .range(0, UInt32.max))
-    private static let delay = Field.optional("delayMilliseconds", .range(0, QueueLimits.milliseconds))
-    private static let wait = Field.optional("waitMilliseconds", .range(0, 3_600_000))
-    private static let bodies: [Field] = [.optional("body", .string), .optional("bodyBase64", .string)]
+    private static let priority = APIField.optional("priority", .range(0, UInt32.max))
+    private static let delay = APIField.optional("delayMilliseconds", .range(0, QueueLimits.milliseconds))
+    private static let wait = APIField.optional("waitMilliseconds", .range(0, 3_600_000))
+    private static let bodies: [APIField] = [.optional("body", .string), .optional("bodyBase64", .string)]
 
-    private static func jobList(_ fields: [Field]) -> Content {
+    private static func jobList(_ fields: [APIField]) -> Content {
         .json(.object([.required("jobs", .list(.object(fields), limit: QueueLimits.reserveCount))]))
     }
 
@@ -30,7 +30,8 @@ extension Operation {
             method: "POST", path: "/v1/queues/{queue}/reserve", summary: "Reserve jobs",
             body: .json(.object([.optional("count", .range(1, QueueLimits.reserveCount)), wait])),
             response: jobList(
-                bodies + ["id", "lease", "priority", "ttrMilliseconds", "attempts"].map { Field.required($0, .count) })
+                bodies
+                    + ["id", "lease", "priority", "ttrMilliseconds", "attempts"].map { APIField.required($0, .count) })
         ) { try await $0.reserve() },
         Operation(
             method: "POST", path: "/v1/reservations", summary: "Finish, release, bury or touch reserved jobs",
@@ -44,7 +45,8 @@ extension Operation {
     private static let token = Content.json(.object([.required("token", .count)]))
     private static let grant = Content.json(
         .object([.required("token", .count), .required("expiresInMilliseconds", .count)]))
-    private static let ttl = Schema.range(Int(LeaseLimits.minimumTTLMilliseconds), LeaseLimits.maximumTTLMilliseconds)
+    private static let ttl = APISchema.range(
+        Int(LeaseLimits.minimumTTLMilliseconds), LeaseLimits.maximumTTLMilliseconds)
 
     static let locks: [Operation] = [
         Operation(

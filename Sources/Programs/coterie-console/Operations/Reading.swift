@@ -19,7 +19,7 @@ extension Operation {
 
     /// The agent's answer to a query.
     static func document(
-        _ path: String, _ summary: String, _ schema: Schema = .document([]), access: Access = .readers,
+        _ path: String, _ summary: String, _ schema: APISchema = .document([]), access: Access = .readers,
         _ query: @escaping @Sendable (Call) throws -> Query
     ) -> Operation {
         get("/v1/" + path, summary, .json(schema), access: access) { $0.console.document($0.exchange, try query($0)) }

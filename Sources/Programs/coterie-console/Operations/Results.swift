@@ -8,7 +8,7 @@ import ScatterJobs
 import Wire
 
 extension Operation {
-    private static let mine = Field.optional("mine", .flag)
+    private static let mine = APIField.optional("mine", .flag)
 
     static let results: [Operation] = [
         Operation(

@@ -30,7 +30,7 @@ extension Operation {
         body: .json(.object([capField] + RetryChanges.updateFields)), response: .json(.job)
     ) { try await $0.update() }
 
-    private static let capField: Field = Field(
+    private static let capField: APIField = APIField(
         name: "parallel", schema: .nullable(.range(0, ScatterGatherSpec.parallelLimit)), isRequired: false,
         text: "The most shards at a time. 0 holds the job, and null removes the cap.")
 }

@@ -8,7 +8,7 @@ import ScatterJobs
 import Wire
 
 extension Operation {
-    private static let shardNumber: Schema = .range(0, ScatterGatherSpec.shardLimit)
+    private static let shardNumber: APISchema = .range(0, ScatterGatherSpec.shardLimit)
 
     static let runningShards: [Operation] = [
         Operation(

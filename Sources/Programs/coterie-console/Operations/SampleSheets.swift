@@ -6,7 +6,7 @@ import ScatterClient
 import Wire
 
 extension Operation {
-    private static let namedPath = Schema.object([
+    private static let namedPath = APISchema.object([
         .required("line", .count), .required("column", .string), .required("path", .string), .required("name", .string),
     ])
 

@@ -54,7 +54,7 @@ final class CheckpointKeeper {
     private var output: String?
     private var nextOutputSearch: ContinuousClock.Instant = .now
     private var stored: (version: StoredCheckpoint, isFetched: Bool)?
-    private var newest: CheckpointFile?
+    private var newest: OpenCheckpoint?
     private var isClosed: Bool = false
     private var hasEnded: Bool = false
     private var afterEnd: [() -> Void] = []
@@ -179,7 +179,7 @@ final class CheckpointKeeper {
 
     private func look(isLast: Bool = false) {
         guard !hasEnded, let watch else { return }
-        let file: CheckpointFile? = watch.look(isLast: isLast, now: loop.now)
+        let file: OpenCheckpoint? = watch.look(isLast: isLast, now: loop.now)
         if let file {
             newest = file
             machine.renamed()

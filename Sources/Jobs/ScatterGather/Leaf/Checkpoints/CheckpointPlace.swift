@@ -26,7 +26,7 @@ final class CheckpointPlace: @unchecked Sendable {
         (folders, name) = (names.dropLast(), names.last ?? path)
         top = workspace.directory
         let isOfSetup: Bool =
-            FileStamp(RawPath(top + "/" + path)) != nil && FileStamp(RawPath(workspace.originals + "/" + path)) == nil
+            PathStatus(RawPath(top + "/" + path)) != nil && PathStatus(RawPath(workspace.originals + "/" + path)) == nil
         initial = isOfSetup ? RawPath("\(scratch)/coterie-checkpoint-\(hexadecimal(.random(in: 0 ... .max)))") : nil
     }
 

@@ -12,7 +12,7 @@ struct CheckpointUpload {
     /// How long a refused write is repeated. Nodes need a few seconds to remove what they can do without.
     private static let writeTime: TimeSpan = .seconds(6)
 
-    let file: CheckpointFile
+    let file: OpenCheckpoint
     let mark: CheckpointMark
     let handle: JobHandle
     let isWanted: () -> Bool

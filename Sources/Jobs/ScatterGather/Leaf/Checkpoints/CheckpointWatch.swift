@@ -6,7 +6,7 @@ import Model
 import PatternKit
 
 /// One version. It stays open, because the command may replace or move it before it is stored.
-final class CheckpointFile {
+final class OpenCheckpoint {
     let descriptor: Int32
     let status: stat
     fileprivate var isWritten: Bool = false
@@ -52,7 +52,7 @@ final class CheckpointWatch {
     private var checkAt: MonotonicTime = .zero
     /// When the file now in place was renamed there, as long as it has not been taken.
     private var renamedAt: MonotonicTime?
-    private weak var inPlace: CheckpointFile?
+    private weak var inPlace: OpenCheckpoint?
     /// Whether a doubt about ``inPlace``, which may have ended its upload, has proved to be a `touch`.
     private var isCleared: Bool = false
 
@@ -65,7 +65,7 @@ final class CheckpointWatch {
 
     /// Returns a version to store, if there is a new one. Call this often, because the kernel's queue is limited.
     /// - Parameter isLast: whether the command has ended, which has closed its files.
-    func look(isLast: Bool = false, now: MonotonicTime) -> CheckpointFile? {
+    func look(isLast: Bool = false, now: MonotonicTime) -> OpenCheckpoint? {
         // The event of a `touch` follows the new time, so only a doubt that has outlasted the events means a write.
         if isLast { _ = inPlace?.isIntact() }
         _ = readEvents(now: now)
@@ -74,7 +74,7 @@ final class CheckpointWatch {
         if exchange(&isCleared, with: false), let inPlace { return inPlace }
         _ = inPlace?.isIntact()
         while let since = renamedAt, let directory {
-            let file: CheckpointFile? = openFile(in: directory.descriptor)
+            let file: OpenCheckpoint? = openFile(in: directory.descriptor)
             let isOpen: Bool =
                 file.map { isOpenForWriting($0.descriptor) ?? ProcessTree.writes($0.descriptor, inFamilyOf: getpid()) }
                 ?? false
@@ -102,12 +102,12 @@ final class CheckpointWatch {
             "write \(place.path).tmp, and then rename that to \(place.path), as with mv or Python's os.replace")
     }
 
-    private func openFile(in directory: Int32) -> CheckpointFile? {
+    private func openFile(in directory: Int32) -> OpenCheckpoint? {
         let descriptor: Int32 = openat(directory, place.name, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC)
         let code: Int32 = errno
         var status = stat()
         if descriptor >= 0, fstat(descriptor, &status) == 0, status.kind == S_IFREG {
-            return CheckpointFile(descriptor, status)
+            return OpenCheckpoint(descriptor, status)
         }
         if descriptor >= 0 { close(descriptor) }
         if descriptor >= 0 || code == ELOOP {

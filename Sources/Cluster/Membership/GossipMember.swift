@@ -40,7 +40,7 @@ public enum MemberState: String, Hashable, Sendable, CaseIterable {
 }
 
 /// A member as this node sees it.
-public struct Member: Hashable, Sendable {
+public struct GossipMember: Hashable, Sendable {
     public var id: NodeID
     public var name: String
     /// Address for gossip (UDP) and streams (TCP).
@@ -89,9 +89,9 @@ public struct MemberEvent: Hashable, Sendable {
     }
 
     public var kind: Kind
-    public var member: Member
+    public var member: GossipMember
 
-    public init(kind: Kind, member: Member) {
+    public init(kind: Kind, member: GossipMember) {
         self.kind = kind
         self.member = member
     }

@@ -30,7 +30,7 @@ public struct LogSource: Hashable, Sendable {
     }
 
     init(decoding reader: inout ByteReader) throws(WireError) {
-        let limit: Int = LogEntry.nameBytes
+        let limit: Int = StoredLogLine.nameBytes
         self.init(pod: try reader.string(max: limit), node: try reader.string(max: limit), workloads: [], labels: [:])
         for _ in 0..<(try reader.count(max: 2)) { workloads.append(try reader.string(max: limit)) }
         for _ in 0..<(try reader.count(max: 1 << 16)) {
@@ -41,7 +41,7 @@ public struct LogSource: Hashable, Sendable {
 }
 
 /// One log line, encoded as `length u32 | time u64 | offset varint | stream u8 | container | text`.
-public struct LogEntry: Hashable, Sendable {
+public struct StoredLogLine: Hashable, Sendable {
     public enum Stream: UInt8, Sendable { case stdout, stderr, file }
 
     static let nameBytes = 4_096
@@ -83,10 +83,10 @@ public struct LogEntry: Hashable, Sendable {
         let size: Int = Int(try outer.u32())
         var reader = ByteReader(try outer.raw(size))
         (time, offset) = (try reader.u64(), try reader.varint())
-        guard let stream = Stream(rawValue: try reader.u8()), size <= LogEntry.textBytes, time < 1 << 63 else {
+        guard let stream = Stream(rawValue: try reader.u8()), size <= StoredLogLine.textBytes, time < 1 << 63 else {
             throw .invalid(at: at, what: "log entry")
         }
-        (self.stream, container) = (stream, try reader.string(max: LogEntry.nameBytes))
+        (self.stream, container) = (stream, try reader.string(max: StoredLogLine.nameBytes))
         text = reader.rest()
     }
 

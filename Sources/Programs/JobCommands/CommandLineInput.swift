@@ -8,7 +8,7 @@ import Model
 import ScatterClient
 import ScatterCore
 
-struct ScatterInput: Sendable {
+struct CommandLineInput: Sendable {
     /// The input file; nil for standard input.
     let path: String?
     /// How the input is split into shards; nil if that is still to be chosen from the input's size.
@@ -67,7 +67,7 @@ struct ScatterInput: Sendable {
         guard path.map({ stat($0, &info) }) ?? fstat(0, &info) == 0 else { return (.bytes(1 << 20), [], false) }
         if info.st_mode & S_IFMT == S_IFREG {
             let beginning: [UInt8] = beginningOfFile()
-            return (sharder(for: ScatterInput.plainSize(of: Int(info.st_size), beginning: beginning)), [], false)
+            return (sharder(for: CommandLineInput.plainSize(of: Int(info.st_size), beginning: beginning)), [], false)
         }
         var (begun, piece): ([UInt8], [UInt8]) = ([], Array(repeating: 0, count: 64 << 10))
         let pause = Int32(ShardGrowth.pause.milliseconds)
@@ -77,7 +77,7 @@ struct ScatterInput: Sendable {
         {
             let count = read(0, &piece, piece.count)
             guard count > 0 else {
-                return (sharder(for: ScatterInput.plainSize(of: begun.count, beginning: begun)), begun, false)
+                return (sharder(for: CommandLineInput.plainSize(of: begun.count, beginning: begun)), begun, false)
             }
             begun += piece[..<count]
         }

@@ -2,7 +2,7 @@
 import Model
 import Wire
 
-indirect enum Schema: Sendable {
+indirect enum APISchema: Sendable {
     case string
     /// A string such as `1500ms` or `2h`, above zero.
     case duration
@@ -14,18 +14,18 @@ indirect enum Schema: Sendable {
     case integer(ClosedRange<Int64>)
     case number(ClosedRange<Double>)
     case boolean
-    case list(Schema, limit: Int)
+    case list(APISchema, limit: Int)
     /// An object of strings with any keys.
     case strings
-    case object([Field])
+    case object([APIField])
     /// An object that has at least these fields.
-    case document([Field])
-    case nullable(Schema)
+    case document([APIField])
+    case nullable(APISchema)
 
-    static let count = Schema.integer(0...(1 << 53))
-    static let flag = Schema.choice(["0", "1"])
+    static let count = APISchema.integer(0...(1 << 53))
+    static let flag = APISchema.choice(["0", "1"])
 
-    static func range(_ low: Int, _ high: some BinaryInteger) -> Schema { .integer(Int64(low)...Int64(high)) }
+    static func range(_ low: Int, _ high: some BinaryInteger) -> APISchema { .integer(Int64(low)...Int64(high)) }
 
     /// - Parameter place: names the value in errors; empty for a whole body.
     func check(_ value: JSONValue, at place: String) throws(CoterieError) {
@@ -91,12 +91,12 @@ indirect enum Schema: Sendable {
             return ["type": "array", "items": schema.document, "maxItems": JSONValue(limit)]
         case .strings: return ["type": "object", "additionalProperties": ["type": "string"]]
         case .nullable(let schema): return ["anyOf": [schema.document, ["type": "null"]]]
-        case .object(let fields): return Schema.document(of: fields, allowsOthers: false)
-        case .document(let fields): return Schema.document(of: fields, allowsOthers: true)
+        case .object(let fields): return APISchema.document(of: fields, allowsOthers: false)
+        case .document(let fields): return APISchema.document(of: fields, allowsOthers: true)
         }
     }
 
-    private static func document(of fields: [Field], allowsOthers: Bool) -> JSONValue {
+    private static func document(of fields: [APIField], allowsOthers: Bool) -> JSONValue {
         [
             "type": "object", "properties": .object(fields.map { .init($0.name, $0.document) }),
             "required": .array(fields.filter(\.isRequired).map { .string($0.name) }),
@@ -105,9 +105,9 @@ indirect enum Schema: Sendable {
     }
 }
 
-struct Field: Sendable {
+struct APIField: Sendable {
     let name: String
-    let schema: Schema
+    let schema: APISchema
     let isRequired: Bool
     var text: String = ""
 
@@ -115,11 +115,11 @@ struct Field: Sendable {
         schema.document.adding(text.isEmpty ? [] : .pairs(["description": .string(text)]))
     }
 
-    static func required(_ name: String, _ schema: Schema) -> Field {
-        Field(name: name, schema: schema, isRequired: true)
+    static func required(_ name: String, _ schema: APISchema) -> APIField {
+        APIField(name: name, schema: schema, isRequired: true)
     }
-    static func optional(_ name: String, _ schema: Schema) -> Field {
-        Field(name: name, schema: schema, isRequired: false)
+    static func optional(_ name: String, _ schema: APISchema) -> APIField {
+        APIField(name: name, schema: schema, isRequired: false)
     }
 }
 

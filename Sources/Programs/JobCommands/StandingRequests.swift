@@ -13,7 +13,7 @@ import ScatterCore
 import StandingServices
 import Wire
 
-struct ServiceRequests: Sendable {
+struct StandingRequests: Sendable {
     private static let ownFlags = ["--to", "--input", "--lines", "--deadline", "--min-success"]
 
     private let name: String
@@ -24,10 +24,10 @@ struct ServiceRequests: Sendable {
 
     init(to name: String, _ command: ScatterCommand) throws(CoterieError) {
         let given: [String] = Invocation.options.rest.filter { $0.hasPrefix("-") && $0 != "-" }
-        if let other = given.first(where: { !ServiceRequests.ownFlags.contains(String($0.prefix { $0 != "=" })) }) {
+        if let other = given.first(where: { !StandingRequests.ownFlags.contains(String($0.prefix { $0 != "=" })) }) {
             throw CoterieError(
                 .badInput, "--to does not go with \(other)",
-                hint: "it takes " + ServiceRequests.ownFlags.dropFirst().joined(separator: ", "))
+                hint: "it takes " + StandingRequests.ownFlags.dropFirst().joined(separator: ", "))
         }
         (self.name, linesPerRequest, deadline) = (name, command.flags.lines, command.flags.deadline)
         let parameters: [String?] = [

@@ -45,7 +45,7 @@ struct JobDisplay {
     }
 }
 
-final class JobRun {
+final class JobFollower {
     /// The most stages and nodes that the progress display shows.
     private static let progressLines: Int = 13
 
@@ -81,7 +81,7 @@ final class JobRun {
             handle.close()
             line.clear()
         }
-        for number in [SIGINT, SIGTERM] + (JobRun.isIgnored(SIGHUP) ? [] : [SIGHUP]) {
+        for number in [SIGINT, SIGTERM] + (JobFollower.isIgnored(SIGHUP) ? [] : [SIGHUP]) {
             watchers.append(
                 try SignalWatcher(loop: loop, signal: number) { [self] in
                     loop.spawn { await self.interrupt(handle, by: number) }
@@ -292,9 +292,9 @@ final class JobRun {
                 var stages: [String] = pipeline.documents.dropLast(job.awaitsSources ? 0 : 1).map(PipelineReport.line)
                 if !job.awaitsSources { stages.append(stages.isEmpty ? text : "\(job.id)  \(text)") }
                 let lines: [String] =
-                    stages.suffix(JobRun.progressLines)
+                    stages.suffix(JobFollower.progressLines)
                     + GatherReport.nodes(
-                        job.status.nodes, rates: rates, limit: max(0, JobRun.progressLines - stages.count))
+                        job.status.nodes, rates: rates, limit: max(0, JobFollower.progressLines - stages.count))
                 if let first = lines.first { line.show(first, more: Array(lines.dropFirst())) }
             }
             // Start with the reasons for waiting that the job's record has. The record does not say why pods have no

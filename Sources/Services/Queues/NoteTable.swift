@@ -84,7 +84,7 @@ extension JobOutcome {
 }
 
 /// The notes of one kind, at most one for each job.
-struct JobNotes<Note: JobNote>: Sendable {
+struct NoteTable<Note: JobNote>: Sendable {
     static var limit: Int { 32 << 20 }
     /// The memory that a note takes in addition to its `bytes`.
     private static var overhead: Int { 256 }
@@ -111,9 +111,9 @@ struct JobNotes<Note: JobNote>: Sendable {
     mutating func set(_ note: Note, for id: UInt64, at time: UInt64) {
         remove(id)
         notes[id] = (time, note)
-        bytes += note.bytes + JobNotes.overhead
+        bytes += note.bytes + NoteTable.overhead
         stamps.insert(Stamp(time: time, id: id))
-        while bytes > JobNotes.limit { removeOldest() }
+        while bytes > NoteTable.limit { removeOldest() }
         if stamps.count > 2 * notes.count + 64 {
             stamps = MinimumHeap()
             for (id, entry) in notes { stamps.insert(Stamp(time: entry.time, id: id)) }
@@ -122,8 +122,8 @@ struct JobNotes<Note: JobNote>: Sendable {
 
     mutating func remove(_ id: UInt64) {
         guard !notes.isEmpty, let gone = notes.removeValue(forKey: id) else { return }
-        bytes -= gone.note.bytes + JobNotes.overhead
-        if notes.isEmpty { self = JobNotes() }
+        bytes -= gone.note.bytes + NoteTable.overhead
+        if notes.isEmpty { self = NoteTable() }
     }
 
     mutating func removeAll(before time: UInt64) {
@@ -145,7 +145,7 @@ struct JobNotes<Note: JobNote>: Sendable {
     }
 
     init(decoding reader: inout ByteReader) throws(WireError) {
-        for _ in 0..<(try reader.count(max: JobNotes.limit / JobNotes.overhead, itemBytes: 5)) {
+        for _ in 0..<(try reader.count(max: NoteTable.limit / NoteTable.overhead, itemBytes: 5)) {
             let id = try reader.varint()
             let time = try reader.counter()
             set(try Note(decoding: &reader), for: id, at: time)

@@ -11,7 +11,7 @@ import Consensus
 import Model
 import Wire
 
-enum RecordFormat {
+enum JournalFormat {
     static let sector = 512
     static let headerBytes = 40
     static let markPayloadBytes = 24
@@ -72,11 +72,11 @@ struct RecordHeader {
     var payloadCRC: UInt32
     var chain: UInt32
 
-    var recordBytes: Int { RecordFormat.recordBytes(payload: payloadLength) }
+    var recordBytes: Int { JournalFormat.recordBytes(payload: payloadLength) }
 
     /// Decodes the header at `offset`. Nil if there is no valid header of this segment.
     init?(_ bytes: UnsafeRawBufferPointer, at offset: Int, seed: UInt32) {
-        guard offset >= 0, offset + RecordFormat.headerBytes <= bytes.count else { return nil }
+        guard offset >= 0, offset + JournalFormat.headerBytes <= bytes.count else { return nil }
         guard let type = RecordType(rawValue: bytes[offset + 4]), bytes[offset + 6] == 0, bytes[offset + 7] == 0 else {
             return nil
         }
@@ -106,9 +106,9 @@ struct SegmentHeader: Hashable {
     /// Appends the header, one sector: magic u64, version u32, CRC u32 of everything else, serial u64, cluster u64,
     /// node 16, base index u64, base term u64, previous chain u32, bytes u32, zeros.
     func encode(into image: inout [UInt8]) {
-        var writer = ByteWriter(capacity: RecordFormat.sector)
-        writer.u64(RecordFormat.segmentMagic)
-        writer.u32(RecordFormat.version)
+        var writer = ByteWriter(capacity: JournalFormat.sector)
+        writer.u64(JournalFormat.segmentMagic)
+        writer.u32(JournalFormat.version)
         writer.u32(0)
         writer.u64(serial)
         writer.u64(identity.cluster)
@@ -117,7 +117,7 @@ struct SegmentHeader: Hashable {
         writer.u64(base.term)
         writer.u32(previousChain)
         writer.u32(bytes)
-        writer.raw(repeatElement(0, count: RecordFormat.sector - writer.count))
+        writer.raw(repeatElement(0, count: JournalFormat.sector - writer.count))
         writer.patch(u32: SegmentHeader.crc(writer.bytes[...]), at: 12)
         image.append(contentsOf: writer.bytes)
     }
@@ -138,16 +138,16 @@ struct SegmentHeader: Hashable {
     }
 
     init(decoding bytes: [UInt8]) throws(Failure) {
-        guard bytes.count >= RecordFormat.sector else { throw .damaged }
-        let sector = bytes[0..<RecordFormat.sector]
+        guard bytes.count >= JournalFormat.sector else { throw .damaged }
+        let sector = bytes[0..<JournalFormat.sector]
         let (magic, version, crc, serial, cluster, high, low, index, term, chain, size) = sector.withUnsafeBytes { b in
             (
                 b.u64(0), b.u32(8), b.u32(12), b.u64(16), b.u64(24), b.u64(32), b.u64(40), b.u64(48), b.u64(56),
                 b.u32(64), b.u32(68)
             )
         }
-        guard magic == RecordFormat.segmentMagic, crc == SegmentHeader.crc(sector) else { throw .damaged }
-        guard version == RecordFormat.version else { throw .version(version) }
+        guard magic == JournalFormat.segmentMagic, crc == SegmentHeader.crc(sector) else { throw .damaged }
+        guard version == JournalFormat.version else { throw .version(version) }
         self.init(
             serial: serial, identity: JournalIdentity(cluster: cluster, node: NodeID(high: high, low: low)),
             base: LogPosition(index: index, term: term), previousChain: chain, bytes: size)
@@ -175,7 +175,7 @@ struct BatchEncoder {
     }
 
     mutating func record(_ type: RecordType, kind: UInt8 = 0, index: UInt64, term: UInt64, payload: [UInt8] = []) {
-        withUnsafeTemporaryAllocation(byteCount: RecordFormat.headerBytes, alignment: 8) { header in
+        withUnsafeTemporaryAllocation(byteCount: JournalFormat.headerBytes, alignment: 8) { header in
             header.storeBytes(of: UInt32(payload.count).littleEndian, toByteOffset: 0, as: UInt32.self)
             header.storeBytes(of: UInt32(type.rawValue) | UInt32(kind) << 8, toByteOffset: 4, as: UInt32.self)
             header.storeBytes(of: index.littleEndian, toByteOffset: 8, as: UInt64.self)
@@ -189,7 +189,7 @@ struct BatchEncoder {
             image.append(contentsOf: UnsafeRawBufferPointer(header))
         }
         image.append(contentsOf: payload)
-        let padding = RecordFormat.padded(payload.count) - payload.count
+        let padding = JournalFormat.padded(payload.count) - payload.count
         if padding > 0 { image.append(contentsOf: repeatElement(0, count: padding)) }
         records += 1
     }
@@ -200,12 +200,12 @@ struct BatchEncoder {
         let zeros = image.withUnsafeBytes { bytes in
             zeroSectors(UnsafeRawBufferPointer(rebasing: bytes[start...]), at: offset, ignoringLast: true)
         }
-        var payload = ByteWriter(capacity: RecordFormat.markPayloadBytes)
+        var payload = ByteWriter(capacity: JournalFormat.markPayloadBytes)
         payload.u32(UInt32(offset))
         payload.u32(UInt32(zeros))
         payload.u64(commit)
         payload.u32(records)
-        payload.u32(RecordFormat.markEnd)
+        payload.u32(JournalFormat.markEnd)
         record(.mark, index: last.index, term: last.term, payload: payload.bytes)
     }
 }
@@ -216,7 +216,7 @@ func zeroSectors(_ bytes: UnsafeRawBufferPointer, at offset: Int, ignoringLast: 
     var count = 0
     var position = 0
     while position < bytes.count {
-        let sectorEnd = ((offset + position) / RecordFormat.sector + 1) * RecordFormat.sector - offset
+        let sectorEnd = ((offset + position) / JournalFormat.sector + 1) * JournalFormat.sector - offset
         if sectorEnd > bytes.count && ignoringLast { break }
         let end = min(sectorEnd, bytes.count)
         if isZero(UnsafeRawBufferPointer(rebasing: bytes[position..<end])) { count += 1 }

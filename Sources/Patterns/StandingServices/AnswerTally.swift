@@ -2,7 +2,7 @@
 
 typealias MissingShard = (shard: Int, reason: String)
 
-struct ShardTally {
+struct AnswerTally {
     private var outcomes: [ShardOutcome?]
     /// The number of shards that must answer.
     private let needed: Int
@@ -47,7 +47,7 @@ struct ShardTally {
         let counts = [(name: StandingHeader.shards, value: "\(total)"), (StandingHeader.answered, "\(answered)")]
         guard answered < total else { return counts }
         let missing: [Int] = outcomes.indices.filter { if case .answered? = outcomes[$0] { false } else { true } }
-        return counts + [(StandingHeader.missing, ShardTally.ranges(missing))]
+        return counts + [(StandingHeader.missing, AnswerTally.ranges(missing))]
     }
 
     /// - Parameter silence: the reason to give for shards that have no outcome yet. If nil, those shards are not
@@ -67,7 +67,7 @@ struct ShardTally {
         let groups = shardsByReason.sorted { $0.value[0] < $1.value[0] }
         let lost: Int = groups.reduce(0) { $0 + $1.value.count }
         return "\(lost) of \(total) shards did not answer, and \(needed) must\n"
-            + groups.prefix(20).map { "shard\($1.count == 1 ? "" : "s") \(ShardTally.ranges($1)): \($0)\n" }.joined()
+            + groups.prefix(20).map { "shard\($1.count == 1 ? "" : "s") \(AnswerTally.ranges($1)): \($0)\n" }.joined()
     }
 
     /// Formats shard numbers as ranges, such as `0-15,20`. The list is cut after 200 ranges, because many servers and
