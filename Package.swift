@@ -275,7 +275,7 @@ let proof = inFolder(
                 "Model", "Wire", "Leases", "Queues", "Scheduling", "Membership", "Consensus", "Journal", "Protocol",
                 "NodeCore", "Linearizability", "ScatterJobs", "ScatterCore", "PodCore",
             ]),
-        .executableTarget(name: "coterie-simulate", dependencies: ["Model", "Linearizability", "Simulator"]),
+        .executableTarget(name: "coterie-simulate", dependencies: ["Model", "Simulator"]),
         .executableTarget(
             name: "coterie-fuzz",
             dependencies: [

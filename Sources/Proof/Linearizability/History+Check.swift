@@ -1,4 +1,4 @@
-// Splits a history into independent objects (registers, leases, jobs) and checks each one alone: P-compositionality
+// Splits a history into independent objects (leases and jobs) and checks each one alone: P-compositionality
 // (Horn and Kroening 2015). An operation on several jobs, such as a batch put, counts for each of them. Whether it was
 // atomic over all of them is not checked.
 
@@ -29,15 +29,11 @@ extension History {
         var objects = Objects()
         for operation in operations { objects.add(operation) }
         verdict.violations += objects.contradictions
-        for (key, calls) in objects.registers.inOrder {
-            verdict.take("register \(key)", RegisterModel(), calls, budget)
-        }
-        for (key, calls) in objects.texts.inOrder { verdict.take("text \(key)", TextModel(), calls, budget) }
         for (key, calls) in objects.leases.inOrder {
-            verdict.take("lease \(key)", LeaseModel(isTimed: isTimed, slack: slack), calls, budget)
+            verdict.take("lease \(key)", LeaseModel(slack: slack), calls, budget)
         }
         for (job, calls) in objects.jobs.inOrder {
-            verdict.take("job \(job)", JobModel(isTimed: isTimed && !mayGiveJobsBack, slack: slack), calls, budget)
+            verdict.take("job \(job)", JobModel(isTimed: !mayGiveJobsBack, slack: slack), calls, budget)
         }
         return verdict
     }
@@ -84,8 +80,6 @@ private struct Groups<Key: Hashable, Value> {
 }
 
 private struct Objects {
-    var registers = Groups<String, TimedOperation<RegisterModel.Input, RegisterModel.Output>>()
-    var texts = Groups<String, TimedOperation<TextModel.Input, TextModel.Output>>()
     var leases = Groups<String, TimedOperation<LeaseModel.Input, LeaseModel.Output>>()
     var jobs = Groups<UInt64, TimedOperation<JobModel.Input, JobModel.Output>>()
     /// Violations that are found without a model: a job with two ids, an id shared by two jobs, and answers that do not
@@ -106,10 +100,6 @@ private struct Objects {
             TimedOperation(input, output, invoked: operation.invoked, completed: completed)
         }
         switch (operation.call, answer) {
-        case (.register(let key, let input), nil): registers.add(timed(input, nil), to: key)
-        case (.register(let key, let input), .register(let output)?): registers.add(timed(input, output), to: key)
-        case (.text(let key, let input), nil): texts.add(timed(input, nil), to: key)
-        case (.text(let key, let input), .text(let output)?): texts.add(timed(input, output), to: key)
         case (.lease(let key, let input), nil): leases.add(timed(input, nil), to: key)
         case (.lease(let key, let input), .lease(let output)?): leases.add(timed(input, output), to: key)
         case (.jobs(let call), nil): addJobs(call, nil, timed)

@@ -1,10 +1,7 @@
-// Records of what clients asked and were told. Tests collect them while clients run, check them at the end, and can
-// write them to files.
+// Records of what clients asked and were told. Tests collect them while clients run, and check them at the end.
 
 /// A client's request.
 public enum HistoryCall: Hashable, Sendable {
-    case register(key: String, RegisterModel.Input)
-    case text(key: String, TextModel.Input)
     case lease(key: String, LeaseModel.Input)
     case jobs(JobCall)
 
@@ -33,8 +30,6 @@ public enum HistoryCall: Hashable, Sendable {
 
 /// The answer to a client.
 public enum HistoryAnswer: Hashable, Sendable {
-    case register(RegisterModel.Output)
-    case text(TextModel.Output)
     case lease(LeaseModel.Output)
     case jobs(JobAnswer)
 
@@ -69,7 +64,7 @@ public struct HistoryOperation: Hashable, Sendable {
 
     public var client: Int
     public var call: HistoryCall
-    /// The time of the call in nanoseconds; see ``History/isTimed``.
+    /// The time of the call in nanoseconds. All times of a history come from one clock.
     public var invoked: Int64
     public var end: End
 
@@ -84,9 +79,6 @@ public struct HistoryOperation: Hashable, Sendable {
 /// All operations, in the order in which they were called.
 public struct History: Hashable, Sendable {
     public var operations: [HistoryOperation] = []
-    /// True if times are nanoseconds of one clock, so that leases and TTRs can be checked. False if times only tell the
-    /// order.
-    public var isTimed = true
     /// Whether a reservation may end before its time to run (TTR) has passed. That can happen when a node releases a
     /// job that it reserved for a vanished client. See docs/internals/simulation.md, "Histories".
     public var mayGiveJobsBack = false
@@ -97,8 +89,7 @@ public struct History: Hashable, Sendable {
     public init() {}
 }
 
-/// Collects a history while clients run. Not thread-safe: if clients have threads of their own, use one recorder for
-/// each and combine the histories with ``History/merged(with:)``.
+/// Collects a history while clients run. Not thread-safe.
 public struct HistoryRecorder: Sendable {
     public private(set) var history = History()
 
@@ -127,16 +118,5 @@ public struct HistoryRecorder: Sendable {
     /// and a delayed duplicate of the command may still be granted.
     public mutating func giveUp(_ operation: Int, at time: Int64) {
         history.operations[operation].end = .unknown(at: time)
-    }
-}
-
-extension History {
-    /// Combines the histories of clients that used the same clock.
-    public func merged(with other: History) -> History {
-        var result = self
-        result.operations += other.operations
-        result.isTimed = isTimed && other.isTimed
-        result.operations.sort { ($0.invoked, $0.client) < ($1.invoked, $1.client) }
-        return result
     }
 }

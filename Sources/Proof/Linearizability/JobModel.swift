@@ -35,6 +35,7 @@ public struct JobModel: SequentialModel {
         var noEarlier: Int64 = 0
     }
 
+    /// If false, a reservation or delay may end at any time.
     public var isTimed: Bool
     /// See ``LeaseModel/slack``.
     public var slack: Int64

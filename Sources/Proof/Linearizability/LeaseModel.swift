@@ -3,8 +3,7 @@
 // renewal was requested. (The cluster's clock for leases never runs faster than a real clock, and a request cannot be
 // executed before it was made.) The check is therefore sound: every violation that it reports is real.
 
-/// A lease on one key. Set ``isTimed`` to false if times only tell the order, as in files without times. Then a lease
-/// may expire at any time.
+/// A lease on one key.
 public struct LeaseModel: SequentialModel {
     public enum Input: Hashable, Sendable {
         /// If the current holder acquires again, it renews the lease and keeps its token.
@@ -46,19 +45,17 @@ public struct LeaseModel: SequentialModel {
         var holding: Holding?
     }
 
-    public var isTimed: Bool
     /// Allowance in nanoseconds for rounding to milliseconds and for clocks of different speeds.
     public var slack: Int64
 
-    public init(isTimed: Bool = true, slack: Int64 = 2_000_000) {
-        self.isTimed = isTimed
+    public init(slack: Int64 = 2_000_000) {
         self.slack = slack
     }
 
     public var initial: State { State() }
 
     private func mayHaveEnded(_ holding: Holding, by time: Int64) -> Bool {
-        !isTimed || time >= holding.endsNoEarlier - slack
+        time >= holding.endsNoEarlier - slack
     }
 
     private static func nanoseconds(_ milliseconds: UInt64) -> Int64 {
@@ -138,8 +135,6 @@ public struct LeaseModel: SequentialModel {
 
     private func grant(_ token: UInt64?, _ holder: String, _ ttl: UInt64, _ asked: Int64) -> Holding {
         let nanoseconds = LeaseModel.nanoseconds(ttl)
-        return Holding(
-            token: token, holder: holder, ttlNanoseconds: nanoseconds,
-            endsNoEarlier: isTimed ? asked &+ nanoseconds : 0)
+        return Holding(token: token, holder: holder, ttlNanoseconds: nanoseconds, endsNoEarlier: asked &+ nanoseconds)
     }
 }

@@ -8,9 +8,6 @@ import Queues
 import Wire
 
 extension World {
-    /// All operations of clients on jobs and elections, the objects that the checker has models for.
-    public var history: History { recorder.history }
-
     private var recordTime: Int64 { Int64(clamping: now.nanoseconds) }
 
     func record(_ client: SimulatedClient, _ command: StateCommand) -> Int? {

@@ -1,14 +1,12 @@
 // The command-line program that runs simulations: many seeds, or one seed again with its trace.
 import Glibc
-import Linearizability
 import Model
 import Simulator
 
 let usage = """
     usage: coterie-simulate [--seeds N] [--from S] [--seconds T] [--keep-going]
-           coterie-simulate --replay SEED [--trace] [--history FILE [--history-format jepsen|porcupine]]
+           coterie-simulate --replay SEED [--trace]
            coterie-simulate --replay SEED [--levels N,...] --journal FILE
-           coterie-simulate --check FILE [--budget STEPS]
 
     Whole nodes on virtual time, network and disks, with faults; rules are checked at every step. The first seed that breaks
     one is printed and ends the run with exit code 1; --replay runs it again, and --trace prints each step.
@@ -23,12 +21,8 @@ let usage = """
       --quiet        three nodes at rest for ten minutes each: no clients, no faults
       --replay SEED  run one seed and print its figures
       --trace        with --replay: print every step
-      --history FILE with --replay: write what clients did and saw; - is the standard output
-      --history-format jepsen or porcupine (default jepsen)
       --levels N,... all nodes run the releases of these feature levels in turn, and this release after the faults
       --journal FILE with --replay: write the committed entries, with hashes of the states that they lead to
-      --check FILE   judge a history of either format, or of porcupine's test data: exit code 0 linearizable, 1 not, 4 given up
-      --budget STEPS for each object of the history (default 2000000)
     """
 
 struct Options {
@@ -54,11 +48,7 @@ struct Options {
     }
     var trace = false
     var keepGoing = false
-    var history: String?
-    var historyFormat = HistoryFormat.jepsen
     var journal: String?
-    var check: String?
-    var budget = 2_000_000
 
     init(_ arguments: [String]) {
         var rest = arguments[...]
@@ -81,18 +71,12 @@ struct Options {
             case "--seconds": seconds = number()
             case "--replay": replay = number()
             case "--trace": trace = true
-            case "--history": history = text()
-            case "--history-format":
-                guard let format = HistoryFormat(rawValue: text()) else { fail("the formats are jepsen and porcupine") }
-                historyFormat = format
             case "--levels":
                 levels = text().split(separator: ",").map { Int($0) ?? -1 }
                 guard levels == levels.sorted(), levels.allSatisfy((0...FeatureLevel.highest).contains) else {
                     fail("--levels needs rising numbers up to \(FeatureLevel.highest)")
                 }
             case "--journal": journal = text()
-            case "--check": check = text()
-            case "--budget": budget = Int(clamping: number())
             case "--keep-going": keepGoing = true
             case "--verbose": verbose = true
             case "--quiet": quiet = true
@@ -138,27 +122,20 @@ func runOne(_ seed: UInt64, _ options: Options) -> Int32 {
         }
     }
     write(1, "seed \(seed): \(world.settings)\n")
-    var isWritten = true
-    func writeOut() {
-        guard let path = options.history else { return }
-        isWritten = writeHistory(world.history, options.historyFormat, to: path)
-    }
     do {
         try world.run()
         write(1, lines)
     } catch {
         write(1, lines + "\(error)\n")
-        writeOut()
         return 1
     }
     write(
         1,
         "trace \(String(world.traceDigest, radix: 16)) after \(world.steps) steps, \(world.now)\n\(world.statistics)\n")
-    writeOut()
     if let path = options.journal, let journal = world.recordedJournal, !writeFile(journal.encoded, to: path) {
         return 3
     }
-    return isWritten ? 0 : 3
+    return 0
 }
 
 func runMany(_ options: Options) -> Int32 {
@@ -189,5 +166,4 @@ func runMany(_ options: Options) -> Int32 {
 }
 
 let options = Options(Array(CommandLine.arguments.dropFirst()))
-if let path = options.check { exit(checkFile(path, budget: options.budget)) }
 exit(options.replay.map { runOne($0, options) } ?? runMany(options))

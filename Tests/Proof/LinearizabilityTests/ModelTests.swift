@@ -7,8 +7,8 @@ private func ms(_ value: Int64) -> Int64 { value * 1_000_000 }
 @Suite struct LeaseModelTests {
     private typealias Step = TimedOperation<LeaseModel.Input, LeaseModel.Output>
 
-    private func check(_ operations: [Step], isTimed: Bool = true) -> Bool {
-        LinearizabilityVerdict.check(LeaseModel(isTimed: isTimed), operations) == .linearizable
+    private func check(_ operations: [Step]) -> Bool {
+        LinearizabilityVerdict.check(LeaseModel(), operations) == .linearizable
     }
 
     private func acquire(_ holder: String, _ output: LeaseModel.Output?, at time: Int64, ttl: UInt64 = 100) -> Step {
@@ -20,8 +20,6 @@ private func ms(_ value: Int64) -> Int64 { value * 1_000_000 }
         let first = acquire("a", .granted(token: 1), at: 0)
         #expect(check([first, acquire("b", .granted(token: 2), at: 120)]))
         #expect(!check([first, acquire("b", .granted(token: 2), at: 50)]))
-        // Without times, the first lease may have ended at any moment.
-        #expect(check([first, acquire("b", .granted(token: 2), at: 50)], isTimed: false))
     }
 
     @Test func aRenewalPutsTheEndOff() {
