@@ -159,7 +159,7 @@ extension NodeCore {
         switch input {
         case .request(let id, .query(let path), .operator), .request(let id, .query(let path), .console):
             let query: Query? = [.status, .raft, .version].first { $0.path == path }
-            effects.append(.respond(id, query.map { answerQuery($0, for: .operator) } ?? .failure(error)))
+            if let query { serve(query, id, for: .operator) } else { effects.append(.respond(id, .failure(error))) }
         case .request(let id, _, _): effects.append(.respond(id, .failure(error)))
         case .local(let id, _, _): effects.append(.localResult(id, .failure(error)))
         case .localRead(let id): effects.append(.localReadReady(id, error))

@@ -80,14 +80,9 @@ extension NodeCore {
         performRouted()
     }
 
-    /// Answers an allowed query from the state that this node has applied.
+    /// Has the driver answer an allowed query from the state that this node has applied.
     mutating func serve(_ query: Query, _ id: RequestID, for viewer: Authority) {
-        var needsDriver: Bool = isLongList(query)
-        if case .scatterRecord(let job, _, _) = query {
-            needsDriver = state.scatter[job]?.spec.environment.hasSealedValues == true
-        }
-        effects.append(
-            needsDriver ? .respondFromState(id, query, viewer: viewer) : .respond(id, answerQuery(query, for: viewer)))
+        effects.append(.respondFromState(id, query, viewer: viewer))
     }
 
     /// Carries out the router's effects.

@@ -137,8 +137,7 @@ public enum NodeEffect: Sendable {
     case sendSnapshot(SnapshotSend)
     case storeSnapshotChunk(InstallSnapshot)
     case respond(RequestID, ClientResponse)
-    /// The driver may now answer the request from the applied state. The answer is a long list (``NodeCore/isLongList(_:)``),
-    /// or a job's record whose variables the driver must open.
+    /// The driver may now answer the query from the applied state, with a document of `NodeDocuments`.
     case respondFromState(RequestID, Query, viewer: Authority)
     /// The answer to `.local`.
     case localResult(UInt64, Result<StateResult, CoterieError>)

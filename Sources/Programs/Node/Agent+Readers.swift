@@ -41,7 +41,9 @@ extension Agent {
     /// Answers an allowed query from the state that this node has applied, at once or later.
     func answerFromState(_ query: Query, for viewer: Authority, then: @escaping (ClientResponse) -> Void) {
         if core.isLongList(query) { return lists.make(Reading(query, by: viewer), then: then) }
-        if case .scatterRecord(let job, let segments, let batches) = query {
+        if case .scatterRecord(let job, let segments, let batches) = query,
+            core.scatterJobs[job]?.spec.environment.hasSealedValues == true
+        {
             // A node that has just joined learns the key for sealed values from the log.
             keys.follow(core.keyRegister)
             if let record = core.scatterRecord(

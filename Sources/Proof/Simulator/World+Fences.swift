@@ -41,8 +41,8 @@ extension ClusterOracle {
     func checkSilence(_ effects: [NodeEffect], of host: SimulatedHost) throws {
         for effect in effects {
             switch effect {
-            case .respond(_, .success(let bytes)):
-                let document = try? JSONValue(parsing: bytes)
+            case .respondFromState(_, let query, let viewer):
+                let document: JSONValue? = try? host.core?.document(query, for: viewer).get()
                 if document?["node"]?["role"] == "fenced" { continue }
             case .assignments(let pods) where pods.isEmpty: continue
             case .respond(_, .failure), .localResult(_, .failure), .localReadReady(_, .some): continue

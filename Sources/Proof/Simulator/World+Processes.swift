@@ -159,7 +159,8 @@ extension World {
         case .respond(let id, let response): try respond(id, response, from: i)
         case .respondFromState(let id, let query, let viewer):
             guard let core = host.core else { break }
-            try respond(id, core.copy(forList: query).answerQuery(query, for: viewer), from: i)
+            let source: NodeCore = core.isLongList(query) ? core.copy(forList: query) : core
+            try respond(id, source.answerQuery(query, for: viewer), from: i)
         case .localResult(let id, let result): try localResult(id, result, from: i)
         case .localReadReady(let id, let error): try localReadReady(id, error, from: i)
         case .assignments(let records):

@@ -51,6 +51,8 @@ private struct Alone {
                     answers.append(.persisted(ticket: request.ticket))
                 case .persistPromise: answers.append(.promisePersisted)
                 case .respond(let id, let response): responses[id] = response
+                case .respondFromState(let id, let query, let viewer):
+                    responses[id] = core.answerQuery(query, for: viewer)
                 default: break
                 }
             }

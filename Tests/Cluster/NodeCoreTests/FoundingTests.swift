@@ -39,6 +39,8 @@ import Wire
                         founded += 1
                         core.handle(.founded, now: now)
                     case .respond(let id, let response): responses[id.channel] = response
+                    case .respondFromState(let id, let query, let viewer):
+                        responses[id.channel] = core.answerQuery(query, for: viewer)
                     default: break
                     }
                 }

@@ -179,6 +179,8 @@ struct Trio {
             disks[node].fence = fence
             if !stuckFence { arrivals.append((node, .fencePersisted)) }
         case .respond(let id, let response): responses[id] = response
+        case .respondFromState(let id, let query, let viewer):
+            responses[id] = cores[node].answerQuery(query, for: viewer)
         case .log(.error, let text): errors[node].append(text)
         case .event(let event) where event.kind == "pod.evict": evictions[node].append(event.subject)
         case .fenced(let why): ended[node] = why
