@@ -52,6 +52,12 @@ let cluster = inFolder(
                 "ScatterJobs",
             ]),
         .target(
+            name: "NodeDocuments",
+            dependencies: [
+                "Model", "Wire", "Credentials", "Leases", "Queues", "Scheduling", "Membership", "Consensus", "Protocol",
+                "ScatterJobs", "NodeCore",
+            ]),
+        .target(
             name: "Client",
             dependencies: [
                 "CCompression", "Model", "Wire", "Security", "EventLoop", "Transport", "Leases", "Queues", "Protocol",
@@ -181,7 +187,7 @@ let programs = inFolder(
                 "CPlatform", "Model", "Wire", "Security", "EventLoop", "Transport", "Credentials", "Queues",
                 "Scheduling", "ScatterJobs", "Membership", "Consensus", "Journal", "Protocol", "NodeCore", "Client",
                 "Replicas", "Images", "Pods", "CentralLogs", "Sidecar", "ScatterClient", "ScatterCore", "JobStores",
-                "API", "NodeFiles", "NodePods", "PodCore",
+                "API", "NodeFiles", "NodePods", "PodCore", "NodeDocuments",
             ]),
         .target(
             name: "CommandKit",
@@ -273,7 +279,7 @@ let proof = inFolder(
             name: "Simulator",
             dependencies: [
                 "Model", "Wire", "Leases", "Queues", "Scheduling", "Membership", "Consensus", "Journal", "Protocol",
-                "NodeCore", "Linearizability", "ScatterJobs", "ScatterCore", "PodCore",
+                "NodeCore", "NodeDocuments", "Linearizability", "ScatterJobs", "ScatterCore", "PodCore",
             ]),
         .executableTarget(name: "coterie-simulate", dependencies: ["Model", "Simulator"]),
         .executableTarget(
@@ -315,7 +321,7 @@ let tests = [
                 dependencies: [
                     "Model", "Wire", "Credentials", "Leases", "Queues", "Scheduling", "Membership", "Consensus",
                     "Protocol",
-                    "NodeCore", "ScatterJobs", "Simulator", "coterie-simulate",
+                    "NodeCore", "NodeDocuments", "ScatterJobs", "Simulator", "coterie-simulate",
                 ]),
             .testTarget(
                 name: "ClientTests",
@@ -424,6 +430,7 @@ let unoptimised: Set = [
 let simulated: Set = [
     "Model", "Wire", "Credentials", "Leases", "Queues", "Scheduling", "Membership", "Consensus", "Journal", "Protocol",
     "NodeCore", "ScatterCore", "Linearizability", "Simulator", "ConsensusTests", "ScatterJobs", "PodCore",
+    "NodeDocuments",
 ]
 let testCode: [Target] = tests.flatMap { $0 } + wholeTests + [example]
 for target in testCode where target.type == .test { target.dependencies.append("TestSettings") }

@@ -268,3 +268,6 @@ extension NodeCore {
         return true
     }
 }
+
+/// A count with its noun in singular or plural, such as `1 job` or `2 jobs`.
+package func counted(_ count: Int, _ noun: String) -> String { "\(count) \(noun)" + (count == 1 ? "" : "s") }

@@ -98,7 +98,7 @@ extension NodeCore {
     }
 
     /// The feature levels, for the status document.
-    var levelDocument: JSONValue {
+    package var levelDocument: JSONValue {
         [
             "cluster": JSONValue(state.level), "node": JSONValue(options.highestLevel),
             "held": .bool(state.isLevelHeld),

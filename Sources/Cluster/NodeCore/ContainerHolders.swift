@@ -32,19 +32,19 @@ extension ConnectionHolders {
 }
 
 /// Finds the numbers under which pods hold jobs, whether or not they outlive their agent.
-struct WorkerIndex {
+package struct WorkerIndex {
     private let queues: QueueMachine
     /// The agent processes whose connections hold jobs.
     private let runs: Set<ConnectionHolders>
 
-    init(_ queues: QueueMachine) {
+    package init(_ queues: QueueMachine) {
         self.queues = queues
         runs = Set(queues.connectionsWithJobs.compactMap(ConnectionHolders.init(of:)))
     }
 
-    func holders(of pod: PodRecord) -> [UInt64] {
+    package func holders(of pod: PodRecord) -> [UInt64] {
         pod.holders.flatMap { number in [number] + runs.map { $0.holder(ofContainer: number) } }
     }
 
-    func isBusy(_ pod: PodRecord) -> Bool { holders(of: pod).contains(where: queues.holdsJobs) }
+    package func isBusy(_ pod: PodRecord) -> Bool { holders(of: pod).contains(where: queues.holdsJobs) }
 }

@@ -73,7 +73,7 @@ struct HistoryGuard: Sendable {
 }
 
 extension NodeCore {
-    var fenceError: CoterieError? { history.fence?.error(dataDirectory: options.dataDirectory) }
+    package var fenceError: CoterieError? { history.fence?.error(dataDirectory: options.dataDirectory) }
 
     // MARK: - Proof
 
@@ -168,7 +168,7 @@ extension NodeCore {
     }
 
     /// For the status document: null, or why the node is fenced and what to do.
-    var fenceDocument: JSONValue {
+    package var fenceDocument: JSONValue {
         guard let fence = history.fence, let error = fenceError else { return .null }
         return ["entry": JSONValue(fence.entry), "reason": .string(error.message), "hint": JSONValue(error.hint)]
     }

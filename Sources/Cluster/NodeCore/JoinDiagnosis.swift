@@ -172,7 +172,7 @@ extension NodeCore {
         ).blocker
     }
 
-    var joiningDocument: JSONValue {
+    package var joiningDocument: JSONValue {
         joinBlocker.map { ["reason": .string($0.message), "hint": JSONValue($0.hint)] } ?? .null
     }
 }

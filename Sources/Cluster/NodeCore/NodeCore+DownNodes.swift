@@ -31,7 +31,7 @@ extension NodeCore {
     private func isOutOfReach(_ id: NodeID) -> Bool { fitness.verdict.hasBadLink(between: options.id, and: id) }
 
     /// Adds ``downNodes`` and the size of segments to the list of Services, which the Service proxy follows.
-    func addingNodeFaults(to list: JSONValue) -> JSONValue {
+    package func addingNodeFaults(to list: JSONValue) -> JSONValue {
         var members: JSONMembers = list.objectValue ?? []
         let nodes = downNodes.map { (address: $0.key.description, pods: $0.value) }.sorted { $0.address < $1.address }
         members.items("downNodes", nodes.map { ["node": .string($0.address), "pods": .strings($0.pods)] })

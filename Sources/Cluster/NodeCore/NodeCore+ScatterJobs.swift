@@ -119,7 +119,7 @@ extension NodeCore {
     }
 
     /// The current distribution of the running jobs' leaf pods over the nodes. Nil while no job runs.
-    var leafCensus: LeafCensus? {
+    package var leafCensus: LeafCensus? {
         state.scatter.running.isEmpty ? nil : censuses.census(state.scatter, state.scheduling, nodes: scatterNodes)
     }
 
@@ -144,13 +144,13 @@ extension NodeCore {
         if case .gather(let id) = state.scheduling.pod(named: name)?.owner { state.scatter[id] } else { nil }
     }
 
-    var gatherTotals: JobTotals {
+    package var gatherTotals: JobTotals {
         state.scheduling.gathers.reduce(into: state.scatter.totals) { $0.add($1.state, $1.progress) }
     }
 
     /// An estimate of the current log time, the clock that runs only while there is a leader: the time of the last
     /// entry, plus the time with a leader that has passed since.
-    var presentLogTime: UInt64 {
+    package var presentLogTime: UInt64 {
         guard let since = leaderSince, appliedAt > .zero else { return state.milliseconds }
         return state.milliseconds + UInt64(clamping: (now - max(since, appliedAt)).milliseconds)
     }
@@ -161,7 +161,7 @@ extension NodeCore {
             withStandardError: showsStandardError(ofJob: id, to: viewer))
     }
 
-    func gatherDocument(_ id: String, census: LeafCensus?, withStandardError: Bool) -> JSONValue? {
+    package func gatherDocument(_ id: String, census: LeafCensus?, withStandardError: Bool) -> JSONValue? {
         guard let whole = state.scatter[id] else {
             return state.scheduling.gather(id).map {
                 state.scheduling.gatherDocument(withStandardError ? $0 : $0.withoutStandardError)
@@ -209,13 +209,13 @@ extension NodeCore {
         return .object(members)
     }
 
-    func historyDocument(_ id: String, withLogs: Bool, for viewer: Authority) -> JSONValue? {
+    package func historyDocument(_ id: String, withLogs: Bool, for viewer: Authority) -> JSONValue? {
         guard var job = state.scatter[id], !job.isDeleted else { return nil }
         if !showsStandardError(ofJob: id, to: viewer) { job = job.withoutStandardError }
         return ["history": .string(Base64.encode((withLogs ? job.history : job.history.withoutLogs).encoded))]
     }
 
-    func checkpointDocument(_ id: String, from first: Int, isSingle: Bool) -> JSONValue? {
+    package func checkpointDocument(_ id: String, from first: Int, isSingle: Bool) -> JSONValue? {
         guard let job = state.scatter[id], !job.isDeleted else { return nil }
         var list = CheckpointList(of: job, from: first, isSingle: isSingle, now: presentLogTime)
         let saving: [ShardCheckpoint] = list.shards.filter { entry in

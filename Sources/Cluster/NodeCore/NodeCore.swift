@@ -42,7 +42,7 @@ public struct NodeCore: Sendable {
     var health = NodeHealth()
     var fitness: FitnessNotes = FitnessNotes()
     var clocks: VoterClocks = VoterClocks()
-    var state: ReplicatedState
+    package internal(set) var state: ReplicatedState
     var router: CommandRouter
     var reconciler = Reconciler()
     let censuses: CensusCache = CensusCache()
@@ -80,7 +80,7 @@ public struct NodeCore: Sendable {
     var snapshots = SnapshotWork()
     var changes = ChangeNotes()
     var shutdown: Shutdown?
-    var storageFailure: String?
+    package internal(set) var storageFailure: String?
     private var diskFullSince: MonotonicTime?
     /// Earliest time to tell a removed node again that it was removed.
     var tellRemovedAfter = MonotonicTime.zero
@@ -96,7 +96,7 @@ public struct NodeCore: Sendable {
     var termLeaders = TermLeaders()
     var termComparison = TermComparison()
     var queueMemory: QueueMemory
-    var metrics = LogMetrics()
+    package internal(set) var metrics = LogMetrics()
     var namedTubes = NamedTubes()
     var traces = Traces()
 
@@ -389,5 +389,5 @@ public struct NodeCore: Sendable {
     }
 
     /// The node's name if gossip knows it, else its id.
-    func displayName(_ id: NodeID) -> String { membership.displayName(id) }
+    package func displayName(_ id: NodeID) -> String { membership.displayName(id) }
 }

@@ -14,7 +14,7 @@ public enum Ailment: UInt8, Sendable {
     case diskHung = 4
 
     /// The text that follows "node NAME is unhealthy:" in messages.
-    var text: String {
+    package var text: String {
         switch self {
         case .diskFull: "the disk is full"
         case .diskFailed: "the disk has failed"
@@ -79,7 +79,7 @@ extension NodeCore {
             hint: "free disk space, for example by deleting the pods that fill it")
     }
 
-    var unhealthyDocument: JSONValue {
+    package var unhealthyDocument: JSONValue {
         .array(
             membership.members.sorted { $0.name < $1.name }.compactMap { member -> JSONValue? in
                 let reason: String? =

@@ -10,7 +10,7 @@ package enum ReplicatedHostList {
     package static let fileName: String = "hosts.json"
     /// The verb of the admin request that reads the list.
     package static let verb: String = "hosts"
-    static let reference: ConfigReference = ConfigReference(.configMap, "coterie:hosts")
+    package static let reference: ConfigReference = ConfigReference(.configMap, "coterie:hosts")
 
     package static func command(storing list: JSONValue) -> SchedulingCommand {
         .applyConfig(ConfigObject(reference, [fileName: list.utf8]), seconds: 0)
@@ -25,7 +25,7 @@ package enum ReplicatedHostList {
     }
 
     /// A `ConfigMapList` document without the list of hosts, which is not an object of the user.
-    static func hidden(in list: JSONValue) -> JSONValue {
+    package static func hidden(in list: JSONValue) -> JSONValue {
         .object(
             (list.objectValue ?? []).map { member in
                 guard let items = member.value.arrayValue else { return member }
@@ -36,13 +36,13 @@ package enum ReplicatedHostList {
 
 extension ReplicatedState {
     /// Nil unless `up --hosts` has started this cluster.
-    var hostList: JSONValue? {
+    package var hostList: JSONValue? {
         scheduling.config(ReplicatedHostList.reference)?.data[ReplicatedHostList.fileName]
             .flatMap { try? JSONValue(parsing: $0) }
     }
 
     /// Whether the cluster has `up --through-ssh`.
-    var hasTunnels: Bool {
+    package var hasTunnels: Bool {
         hostList?["hosts"]?.arrayValue?.contains { $0["tunnel"] != nil && $0["removed"] != true } ?? false
     }
 
@@ -52,7 +52,7 @@ extension ReplicatedState {
     }
 
     /// The listed node with this name or id. The list still has a node that gossip and Raft have forgotten.
-    func listedNode(_ name: String) -> NodeID? {
+    package func listedNode(_ name: String) -> NodeID? {
         let entry: JSONValue? = hostList?["hosts"]?.arrayValue?.first {
             $0["id"] == .string(name) || $0["node"] == .string(name) && $0["removed"] != true
         }

@@ -63,32 +63,32 @@ struct LogPayload: Sendable {
 }
 
 /// The replicated state of one cluster.
-struct ReplicatedState: Sendable {
+package struct ReplicatedState: Sendable {
     /// Version 2 begins with the feature level. Version 1 is written at level 0, so that earlier releases can read it.
     private enum Version: UInt8 { case withoutLevel = 1, withLevel = 2 }
 
-    var queues = QueueMachine()
-    var leases = LeaseMachine()
-    var scheduling = SchedulingMachine()
-    var credentials = CredentialMachine()
-    var scatter = ScatterJobMachine()
+    package internal(set) var queues = QueueMachine()
+    package internal(set) var leases = LeaseMachine()
+    package internal(set) var scheduling = SchedulingMachine()
+    package internal(set) var credentials = CredentialMachine()
+    package internal(set) var scatter = ScatterJobMachine()
     private(set) var sessions = SessionTable()
     /// Log time of the last command entry.
-    private(set) var milliseconds: UInt64 = 0
+    package private(set) var milliseconds: UInt64 = 0
     /// Index of the last applied entry of any kind.
-    var appliedIndex: UInt64 = 0
+    package internal(set) var appliedIndex: UInt64 = 0
     /// A hash of the entry with which the cluster was bootstrapped. The ids of its first voters are random, so that
     /// this number tells clusters of one name apart. 0 before that entry is applied.
-    private(set) var founding: UInt64 = 0
+    package private(set) var founding: UInt64 = 0
     /// The feature level of the cluster, which says what commands its log may contain: see ``FeatureLevel``. 0 until
     /// every node supports a higher one.
-    private(set) var level = 0
+    package private(set) var level = 0
     /// Whether an operator has put the level on hold, so that it does not rise.
     private(set) var isLevelHeld = false
     /// The highest uid of the pods that existed when the cluster went from level 0 to level 2 or higher.
     private var lastMigratedUID: UInt64 = 0
     /// Pods up to this uid were stored at level 0.
-    var lastLegacyUID: UInt64 { level == 0 ? .max : lastMigratedUID }
+    package var lastLegacyUID: UInt64 { level == 0 ? .max : lastMigratedUID }
 
     /// The result of one command of an entry.
     struct Applied {
@@ -214,7 +214,7 @@ struct ReplicatedState: Sendable {
         }
     }
 
-    var sessionCount: Int { sessions.count }
+    package var sessionCount: Int { sessions.count }
 
     func hasSession(_ id: SessionID) -> Bool { sessions.find(id) != nil }
 

@@ -50,6 +50,16 @@ struct HeldRequests: Sendable {
     }
 }
 
+extension Query {
+    /// Whether a node can answer alone. All other reads are linearizable and ask the leader first.
+    var isLocal: Bool {
+        switch self {
+        case .status, .members, .leader, .version, .roundTrip, .raft: true
+        default: false
+        }
+    }
+}
+
 extension NodeCore {
     /// Decides on a request that the driver serves itself, such as a watch, and notes it for the audit log.
     public mutating func decide(_ request: AccessRequest, by authority: Authority, from: AuditSource) -> CoterieError? {

@@ -7,17 +7,19 @@ import Model
 import ScatterJobs
 import Scheduling
 
-struct Roster {
+package struct Roster {
     let membership: Membership
     let scheduling: SchedulingMachine
     let verdict: NodeVerdict
     /// The voters and learners.
-    let configured: [NodeID]
+    package let configured: [NodeID]
 
-    func meta(of id: NodeID) -> GossipMeta? { membership.member(id).flatMap { GossipMeta(decoding: $0.meta) } }
+    package func meta(of id: NodeID) -> GossipMeta? { membership.member(id).flatMap { GossipMeta(decoding: $0.meta) } }
 
     /// Whether the node is a worker node, or is becoming one and still hands over its vote and its copies of data.
-    func isWorker(_ id: NodeID) -> Bool { meta(of: id).map { $0.role != .member } ?? scheduling.has(.worker, id) }
+    package func isWorker(_ id: NodeID) -> Bool {
+        meta(of: id).map { $0.role != .member } ?? scheduling.has(.worker, id)
+    }
 
     /// Whether the node's copies of data must move elsewhere, because the node is being removed or drained, or is a
     /// worker.
@@ -28,7 +30,7 @@ struct Roster {
     func isReachable(_ id: NodeID) -> Bool { condition(of: id).isReachable }
 
     /// The nodes that can take over data now.
-    var homes: [NodeID] { configured.filter { isReachable($0) && !givesUpCopies($0) } }
+    package var homes: [NodeID] { configured.filter { isReachable($0) && !givesUpCopies($0) } }
 
     /// Whether the node is a full member, which counts when the default number of copies of job data is computed. A new
     /// node that has never received the log does not count, because it has not joined yet.
@@ -37,7 +39,7 @@ struct Roster {
     }
 
     /// The number of full members, including those that are down.
-    var fullMemberCount: Int {
+    package var fullMemberCount: Int {
         let alive: Int = membership.members.count {
             $0.state == .alive && !scheduling.isRetired($0.id) && isFullMember($0.id)
         }
@@ -45,13 +47,13 @@ struct Roster {
     }
 
     /// The job data that must leave a node.
-    func departure(of id: NodeID, from jobs: ScatterJobMachine) -> DepartingData {
+    package func departure(of id: NodeID, from jobs: ScatterJobMachine) -> DepartingData {
         DepartingData(of: id, jobs: jobs, homes: Set(homes).subtracting([id]), members: fullMemberCount)
     }
 }
 
 extension NodeCore {
-    var roster: Roster {
+    package var roster: Roster {
         Roster(
             membership: membership, scheduling: state.scheduling, verdict: fitness.verdict,
             configured: raft?.configuration.members ?? [])

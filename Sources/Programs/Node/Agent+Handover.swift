@@ -4,6 +4,7 @@ import CentralLogs
 import Client
 import Model
 import NodeCore
+import NodeDocuments
 import NodeFiles
 import Protocol
 import Wire

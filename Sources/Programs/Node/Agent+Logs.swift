@@ -5,6 +5,7 @@ import Glibc
 import Membership
 import Model
 import NodeCore
+import NodeDocuments
 import Protocol
 import Replicas
 import Scheduling

@@ -2,6 +2,7 @@
 import Glibc
 import Model
 import NodeCore
+import NodeDocuments
 import NodeFiles
 import Pods
 import Protocol

@@ -1,6 +1,7 @@
 // Connects watches, long lists and the logs of pods to their sources and their clients.
 import Model
 import NodeCore
+import NodeDocuments
 import NodePods
 import Protocol
 import Wire

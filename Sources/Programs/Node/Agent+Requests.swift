@@ -4,6 +4,7 @@ import Credentials
 import Glibc
 import Model
 import NodeCore
+import NodeDocuments
 import NodeFiles
 import NodePods
 import PodCore

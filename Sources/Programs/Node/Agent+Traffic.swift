@@ -2,6 +2,7 @@
 // When a client asks, the agent queries the nodes that run the services' roots. Raft is not involved.
 import Model
 import NodeCore
+import NodeDocuments
 import Wire
 
 extension Agent {

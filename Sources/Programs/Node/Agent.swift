@@ -7,6 +7,7 @@ import Images
 import Membership
 import Model
 import NodeCore
+import NodeDocuments
 import NodeFiles
 import NodePods
 import Pods

@@ -2,6 +2,7 @@
 import EventLoop
 import Model
 import NodeCore
+import NodeDocuments
 import Protocol
 
 final class ListMaker {

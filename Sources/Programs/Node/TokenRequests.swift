@@ -13,6 +13,7 @@ import Client
 import Credentials
 import Model
 import NodeCore
+import NodeDocuments
 import NodeFiles
 import Protocol
 import Security

@@ -5,6 +5,7 @@
 // operator empties its data directory.
 import Model
 import NodeCore
+import NodeDocuments
 import Protocol
 import Wire
 

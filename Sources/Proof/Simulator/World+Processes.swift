@@ -3,6 +3,7 @@ import Consensus
 import Journal
 import Model
 import NodeCore
+import NodeDocuments
 import Wire
 
 extension World {

@@ -6,6 +6,7 @@ import Testing
 import Wire
 
 @testable import NodeCore
+@testable import NodeDocuments
 
 /// Nodes of two releases in one cluster, and the level that decides what its log may contain.
 @Suite struct ClusterLevelTests {

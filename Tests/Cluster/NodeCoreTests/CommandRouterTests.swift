@@ -9,6 +9,7 @@ import Testing
 import Wire
 
 @testable import NodeCore
+@testable import NodeDocuments
 
 /// A node whose disk is fast and never fails.
 private struct Alone {

@@ -5,6 +5,7 @@ import Testing
 import Wire
 
 @testable import NodeCore
+@testable import NodeDocuments
 
 @Suite struct FlowWatchTests {
     /// Reports an account every five seconds for ten minutes. Returns each change of the verdict, as `SECOND TROUBLE`.

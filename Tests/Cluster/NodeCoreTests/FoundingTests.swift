@@ -5,6 +5,7 @@ import Testing
 import Wire
 
 @testable import NodeCore
+@testable import NodeDocuments
 
 /// A single node that founds a cluster, with a disk that finishes each write at once.
 @Suite struct FoundingTests {

@@ -6,6 +6,7 @@ import Testing
 import Wire
 
 @testable import NodeCore
+@testable import NodeDocuments
 
 @Suite struct MeasureTests {
     private func statistics(_ trio: inout Trio, _ node: Int) -> JSONValue {

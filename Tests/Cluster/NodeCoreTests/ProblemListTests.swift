@@ -6,6 +6,7 @@ import Testing
 import Wire
 
 @testable import NodeCore
+@testable import NodeDocuments
 
 /// A replicated state on one clock, in milliseconds.
 private struct World {

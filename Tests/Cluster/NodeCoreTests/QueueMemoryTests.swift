@@ -5,6 +5,7 @@ import Queues
 import Testing
 
 @testable import NodeCore
+@testable import NodeDocuments
 
 @Suite struct QueueMemoryTests {
     private let large = QueueCommand.put([NewJob(tube: "t", body: [UInt8](repeating: 7, count: 60_000))])

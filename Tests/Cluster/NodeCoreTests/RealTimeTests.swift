@@ -5,6 +5,7 @@ import Queues
 import Testing
 
 @testable import NodeCore
+@testable import NodeDocuments
 
 @Suite struct RealTimeTests {
     private static let year: Int64 = 365 * 86_400_000

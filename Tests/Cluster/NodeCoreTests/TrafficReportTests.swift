@@ -4,6 +4,7 @@ import Testing
 import Wire
 
 @testable import NodeCore
+@testable import NodeDocuments
 
 @Suite struct TrafficReportTests {
     @Test func theRootsOfSeveralNodesAddUpAndASilentOneIsCounted() throws {

@@ -7,6 +7,7 @@ import Testing
 import Wire
 
 @testable import NodeCore
+@testable import NodeDocuments
 
 /// Three nodes that found a cluster. Messages arrive at once, unless the test loses them. Time passes only in `run`.
 struct Trio {

@@ -7,6 +7,7 @@ import Testing
 import Wire
 
 @testable import NodeCore
+@testable import NodeDocuments
 
 extension Trio {
     /// The kind and the cause of each problem of a node, as `node` lists them.

@@ -390,15 +390,15 @@ extension AccessFacts {
 }
 
 extension ReplicatedState: AccessFacts {
-    func cronJob(ofPod name: String) -> String? {
+    package func cronJob(ofPod name: String) -> String? {
         level >= FeatureLevel.cronJobOwners ? scheduling.pod(named: name).flatMap(scheduling.cronJob) : nil
     }
-    func claims(of credential: CredentialID) -> [Claim]? { credentials[credential]?.claims }
-    func claims(ofPod name: String) -> [Claim] { scheduling.pod(named: name)?.spec.claims ?? [] }
-    func owner(ofPod name: String) -> PodOwner? { scheduling.pod(named: name)?.owner }
-    func claims(ofJob id: String) -> [Claim] {
+    package func claims(of credential: CredentialID) -> [Claim]? { credentials[credential]?.claims }
+    package func claims(ofPod name: String) -> [Claim] { scheduling.pod(named: name)?.spec.claims ?? [] }
+    package func owner(ofPod name: String) -> PodOwner? { scheduling.pod(named: name)?.owner }
+    package func claims(ofJob id: String) -> [Claim] {
         [scatter[id]?.rootPod, scatter[id]?.leafPod].flatMap { $0?.claims ?? [] }
     }
-    func tube(ofJob id: UInt64) -> String? { queues.tube(ofJob: id) }
-    func owner(ofJob id: String) -> String? { scatter[id]?.owner ?? scheduling.gather(id).map { _ in "" } }
+    package func tube(ofJob id: UInt64) -> String? { queues.tube(ofJob: id) }
+    package func owner(ofJob id: String) -> String? { scatter[id]?.owner ?? scheduling.gather(id).map { _ in "" } }
 }

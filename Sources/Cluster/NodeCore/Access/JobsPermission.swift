@@ -49,7 +49,7 @@ extension ReplicatedState {
     }
 
     /// False for a pod, a workload, and a credential that is no longer valid.
-    func canLogIn(asJobOwner owner: String) -> Bool { owner.isEmpty || claims(ofJobOwner: owner) != nil }
+    package func canLogIn(asJobOwner owner: String) -> Bool { owner.isEmpty || claims(ofJobOwner: owner) != nil }
 
     private func claims(ofJobOwner owner: String) -> [Claim]? { credential(ofJobOwner: owner).flatMap(claims(of:)) }
 

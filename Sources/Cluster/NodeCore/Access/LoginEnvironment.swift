@@ -30,8 +30,8 @@ extension ReplicatedState {
         if case .retry = command.action { plainChecksum } else { nil }
     }
 
-    var hasPlainJobs: Bool { plainChecksum != nil }
-    var hasLoginEnvironment: Bool { loginChecksum != nil || hasPlainJobs }
+    package var hasPlainJobs: Bool { plainChecksum != nil }
+    package var hasLoginEnvironment: Bool { loginChecksum != nil || hasPlainJobs }
 
     /// The command, with the login environment if it creates a job of the owner.
     func addingLoginEnvironment(to command: ScatterJobCommand) -> ScatterJobCommand {

@@ -33,7 +33,9 @@ struct LoginExposure {
 }
 
 extension NodeCore {
-    func isolation(of member: GossipMember) -> NodeIsolation { GossipMeta(decoding: member.meta)?.isolation ?? [] }
+    package func isolation(of member: GossipMember) -> NodeIsolation {
+        GossipMeta(decoding: member.meta)?.isolation ?? []
+    }
 
     /// See ``LoginExposure/warning(for:user:)``.
     public func exposure(to role: Role, user: String?) -> String? {

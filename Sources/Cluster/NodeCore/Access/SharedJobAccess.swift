@@ -156,9 +156,9 @@ extension ReplicatedState {
             hint: "try again in a moment, or choose another name")
     }
 
-    func account(of credential: CredentialID) -> String? { credentials[credential]?.account }
-    func hasPod(named name: String) -> Bool { scheduling.pod(named: name) != nil }
-    func sharedDirectory(ofPod name: String) -> SharedDirectory? { scheduling.pod(named: name)?.spec.here }
-    func hasJob(_ id: String, key: UInt64) -> Bool { scatter[id]?.key == key }
-    func sharedDirectory(ofJob id: String) -> SharedDirectory? { scatter[id]?.sharedDirectory }
+    package func account(of credential: CredentialID) -> String? { credentials[credential]?.account }
+    package func hasPod(named name: String) -> Bool { scheduling.pod(named: name) != nil }
+    package func sharedDirectory(ofPod name: String) -> SharedDirectory? { scheduling.pod(named: name)?.spec.here }
+    package func hasJob(_ id: String, key: UInt64) -> Bool { scatter[id]?.key == key }
+    package func sharedDirectory(ofJob id: String) -> SharedDirectory? { scatter[id]?.sharedDirectory }
 }

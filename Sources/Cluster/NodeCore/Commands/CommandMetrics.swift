@@ -2,8 +2,8 @@
 import Model
 import Protocol
 
-struct CommandMetrics: Sendable {
-    enum Kind: Int, CaseIterable {
+package struct CommandMetrics: Sendable {
+    package enum Kind: Int, CaseIterable {
         case queue, election, pod, other
 
         init(_ command: StateCommand) {
@@ -18,10 +18,10 @@ struct CommandMetrics: Sendable {
 
     /// How long commands took until their answer, by ``Kind``. Commands that wait for a job or a lease are left out,
     /// because their time says nothing about the cluster.
-    private(set) var times = Array(repeating: Histogram.ofRequests, count: Kind.allCases.count)
-    private(set) var failures: [CoterieError.Code: UInt64] = [:]
+    package private(set) var times = Array(repeating: Histogram.ofRequests, count: Kind.allCases.count)
+    package private(set) var failures: [CoterieError.Code: UInt64] = [:]
     /// How often a command was given to a leader again, because no answer had come.
-    var resent: UInt64 = 0
+    package internal(set) var resent: UInt64 = 0
 
     mutating func ended(_ command: ClientCommand, after time: TimeSpan, _ result: Result<StateResult, CoterieError>) {
         if case .failure(let error) = result { failures[error.code, default: 0] += 1 }

@@ -127,5 +127,5 @@ struct EvictionRule {
 
 extension PodRecord {
     /// The id of the scatter job that owns the pod.
-    var gather: String? { if case .gather(let id) = owner { id } else { nil } }
+    package var gather: String? { if case .gather(let id) = owner { id } else { nil } }
 }

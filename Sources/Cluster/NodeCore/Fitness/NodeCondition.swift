@@ -17,9 +17,9 @@ public enum NodeCondition: Equatable, Sendable {
     case left
 
     /// All names that documents and metrics use.
-    static let names: [String] = ["healthy", "recovering", "unhealthy", "suspect", "down", "left"]
+    package static let names: [String] = ["healthy", "recovering", "unhealthy", "suspect", "down", "left"]
 
-    var name: String {
+    package var name: String {
         switch self {
         case .healthy: "healthy"
         case .recovering: "recovering"
@@ -33,7 +33,7 @@ public enum NodeCondition: Equatable, Sendable {
     /// Whether the node can be asked for data.
     public var isReachable: Bool { countsForQuorum || self == .blamed }
 
-    var countsForQuorum: Bool {
+    package var countsForQuorum: Bool {
         switch self {
         case .healthy, .recovering, .ailing: true
         case .blamed, .givenUp, .suspect, .down, .left: false
@@ -54,7 +54,7 @@ extension Roster {
     }
 
     /// Why the node is unhealthy or recovering; nil in any other condition.
-    func reason(for id: NodeID) -> String? {
+    package func reason(for id: NodeID) -> String? {
         switch condition(of: id) {
         case .givenUp, .recovering: membership.member(id).map { verdict.reason(for: $0, name: membership.displayName) }
         case .blamed: verdict.linkText(of: id, name: membership.displayName)

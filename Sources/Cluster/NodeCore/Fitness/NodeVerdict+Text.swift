@@ -4,7 +4,7 @@ import Model
 
 extension NodeVerdict {
     private static let namedLinks: Int = 3
-    static let recoveringText: String =
+    package static let recoveringText: String =
         "its fault may return, so it must work for up to three minutes before it gets new pods"
 
     /// The text that follows "node NAME is unhealthy:" for a node that is unfit or marked.

@@ -5,7 +5,7 @@
 // produces none.
 import Model
 
-struct NodeVerdict: Equatable, Sendable {
+package struct NodeVerdict: Equatable, Sendable {
     /// What is known of one running node.
     struct Report: Sendable {
         var id: NodeID

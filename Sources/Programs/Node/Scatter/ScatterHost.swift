@@ -5,6 +5,7 @@ import Glibc
 import JobStores
 import Model
 import NodeCore
+import NodeDocuments
 import NodePods
 import Pods
 import Protocol

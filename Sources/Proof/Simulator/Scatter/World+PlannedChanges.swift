@@ -3,6 +3,7 @@
 // node on which the jobs' program is not installed.
 import Model
 import NodeCore
+import NodeDocuments
 import Protocol
 import ScatterJobs
 import Scheduling

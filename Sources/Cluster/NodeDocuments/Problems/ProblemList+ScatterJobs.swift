@@ -1,5 +1,6 @@
 // The problems of scatter jobs.
 import Model
+import NodeCore
 import ScatterJobs
 import Scheduling
 

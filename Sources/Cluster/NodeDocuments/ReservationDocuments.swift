@@ -1,22 +1,17 @@
 // The workers and their jobs, as the console shows them: the reservations of the recent past, with the pod and the node
 // of each worker.
 import Model
+import NodeCore
 import Queues
 import Scheduling
 import ScatterJobs
 import Wire
 
 extension NodeCore {
-    /// The maximum number of ended reservations, and of running reservations, in one answer.
-    private static let reservationLimit = 2_000
-    /// How long a node keeps recording reservations after the last query for them.
-    private static let reservationTimeout = TimeSpan.seconds(30)
-
     /// `{"next","missed","columns":[…],"reservations":[[…]]}`. Times are in milliseconds before the answer, so that no
     /// two clocks need to agree. A running reservation has null as its end.
     public mutating func reservationsDocument(after: UInt64, now: MonotonicTime) -> JSONValue {
-        let excerpt = state.queues.watchReservations(
-            after: after, limit: NodeCore.reservationLimit, now: now, until: now + NodeCore.reservationTimeout)
+        let excerpt: ReservationExcerpt = watchReservations(after: after, now: now)
         let all = excerpt.ended + excerpt.running
         let workers = self.workers(of: Set(all.map(\.holder)))
         func ago(_ time: MonotonicTime) -> JSONValue { .double(Double((now - time).nanoseconds / 1_000) / 1_000) }

@@ -1,6 +1,7 @@
 // The problems of flows, which `FlowWatch` has found, and of work that piles up elsewhere: the logs on a crashed node,
 // and the runs of a CronJob.
 import Model
+import NodeCore
 import Protocol
 import Scheduling
 

@@ -1,5 +1,6 @@
 // One entry of the list of problems. docs/operations/monitoring.md describes the kinds.
 import Model
+import NodeCore
 import Protocol
 import Wire
 
@@ -61,6 +62,3 @@ struct Problem: Sendable {
         text.split(whereSeparator: \.isNewline).last { !$0.allSatisfy(\.isWhitespace) }.map(String.init)
     }
 }
-
-/// A count with its noun in singular or plural, such as `1 job` or `2 jobs`.
-func counted(_ count: Int, _ noun: String) -> String { "\(count) \(noun)" + (count == 1 ? "" : "s") }

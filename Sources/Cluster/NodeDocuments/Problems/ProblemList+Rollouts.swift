@@ -1,5 +1,6 @@
 // The problem of a rollout that is stalled or has failed.
 import Model
+import NodeCore
 import Scheduling
 import Wire
 

@@ -1,5 +1,6 @@
 // The problems of queues.
 import Model
+import NodeCore
 import Queues
 import Scheduling
 

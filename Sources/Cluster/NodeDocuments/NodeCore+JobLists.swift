@@ -1,5 +1,6 @@
 // The lists of scatter jobs that clients ask for.
 import Model
+import NodeCore
 import ScatterJobs
 import Scheduling
 import Wire

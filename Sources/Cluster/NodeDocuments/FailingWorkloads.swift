@@ -1,5 +1,6 @@
 // Finds the workloads that are failing and need an operator's attention, for `status` and the console's headline.
 import Model
+import NodeCore
 import Scheduling
 import Wire
 

@@ -3,6 +3,7 @@
 // that lists the problems knows whom to ask, and asks nobody in a healthy cluster.
 import Membership
 import Model
+import NodeCore
 import Protocol
 import Wire
 

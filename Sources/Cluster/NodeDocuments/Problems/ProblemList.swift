@@ -1,6 +1,7 @@
 // The list of problems that `coterie status`, the HTTP API and the console show. It is a pure function of the replicated state,
 // the members, the flows and the time, so a problem is gone as soon as its cause is.
 import Model
+import NodeCore
 import Protocol
 import ScatterJobs
 import Wire

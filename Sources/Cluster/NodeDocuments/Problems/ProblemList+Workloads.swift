@@ -1,6 +1,7 @@
 // The problems of workloads and of pods without an owner. A workload has at most one entry of each kind, which describes the
 // first of the pods that are affected.
 import Model
+import NodeCore
 import Scheduling
 
 extension ProblemList {

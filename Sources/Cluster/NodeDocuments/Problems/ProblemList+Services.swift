@@ -1,6 +1,7 @@
 // Services whose selector matches nothing. If a selector matches pods that are not ready, their workload has the
 // problem.
 import Model
+import NodeCore
 import Scheduling
 
 extension ProblemList {

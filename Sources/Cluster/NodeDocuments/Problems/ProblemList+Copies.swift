@@ -1,6 +1,7 @@
 // Job data that has too few copies, or none.
 import Membership
 import Model
+import NodeCore
 import ScatterJobs
 
 extension ProblemList {
@@ -55,7 +56,7 @@ extension NodeCore {
             .filter { !state.scheduling.isRetired($0) }
         let living: Set<NodeID> = known.filter { id in
             membership.member(id)?.state.isPresent == true
-                || reconciler.downSince[id].map { now - $0 < NodeCore.copyTimeout } ?? false
+                || downSince[id].map { now - $0 < NodeCore.copyTimeout } ?? false
         }
         return ProblemList.Stores(living: living, absent: known.subtracting(living), members: roster.fullMemberCount)
     }

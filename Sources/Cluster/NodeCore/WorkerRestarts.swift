@@ -1,5 +1,6 @@
 // Notices container workers whose process keeps being replaced. The other nodes count that, because such a worker is
 // mostly down while its orchestrator delays the next start, and the cluster forgets it meanwhile.
+import Membership
 import Model
 
 struct WorkerRestarts: Sendable {
@@ -39,5 +40,18 @@ struct WorkerRestarts: Sendable {
             else { return nil }
             return (name, worker.restarts.count, first)
         }
+    }
+}
+
+extension NodeCore {
+    mutating func followRestarts() {
+        let workers: [GossipMember] = membership.members.filter { $0.workerImage != nil }
+        for member in workers where member.state == .left { health.workerRestarts.left(member.name) }
+        for (name, present) in Dictionary(grouping: workers.filter(\.state.isPresent), by: \.name) {
+            // Two processes with one name are a restart that gossip has not settled yet.
+            guard present.count == 1, let run = GossipMeta(decoding: present[0].meta)?.connectionRun else { continue }
+            health.workerRestarts.saw(name, run: run, now: now)
+        }
+        health.workerRestarts.forgetAbsent(now: now)
     }
 }

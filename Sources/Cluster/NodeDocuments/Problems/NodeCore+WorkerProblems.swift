@@ -1,24 +1,14 @@
 // The problems of ``ContainerWorkers``.
 import Membership
 import Model
+import NodeCore
 import ScatterJobs
 
 extension NodeCore {
-    mutating func followRestarts() {
-        let workers: [GossipMember] = membership.members.filter { $0.workerImage != nil }
-        for member in workers where member.state == .left { health.workerRestarts.left(member.name) }
-        for (name, present) in Dictionary(grouping: workers.filter(\.state.isPresent), by: \.name) {
-            // Two processes with one name are a restart that gossip has not settled yet.
-            guard present.count == 1, let run = GossipMeta(decoding: present[0].meta)?.connectionRun else { continue }
-            health.workerRestarts.saw(name, run: run, now: now)
-        }
-        health.workerRestarts.forgetAbsent(now: now)
-    }
-
     func workerProblems(_ time: ProblemList.Time) -> [Problem] {
         guard options.hasContainerWorkers else { return [] }
         func wall(_ moment: MonotonicTime) -> UInt64 { time.wall(ago: UInt64(clamping: (now - moment).milliseconds)) }
-        var problems: [Problem] = health.workerRestarts.restarting(now: now).map { name, count, since in
+        var problems: [Problem] = restartingWorkers.map { name, count, since in
             Problem(
                 kind: .restartingWorker, object: ("Node", name), source: .status,
                 message: "worker node \(name) keeps restarting", since: wall(since),
@@ -28,13 +18,13 @@ extension NodeCore {
                 command: ["gather", "list"])
         }
         var nodes: [ScatterNode] = scatterNodes
-        for at in nodes.indices { nodes[at].imageSince = nodes[at].image.flatMap { reconciler.imagesSince[$0] } ?? now }
+        for at in nodes.indices { nodes[at].imageSince = nodes[at].image.flatMap { imagesSince[$0] } ?? now }
         if let newest = ImageChoice.newestImage(among: nodes), let idle = IdleWorkers(among: nodes, without: newest) {
             problems.append(
                 Problem(
                     kind: .mixedImages, object: ("Node", idle.names[0]), source: .status,
                     message: "new jobs leave \(counted(idle.names.count, "worker node")) idle",
-                    since: reconciler.imagesSince[newest].map(wall), lastError: "\(idle.text) than \(newest)",
+                    since: imagesSince[newest].map(wall), lastError: "\(idle.text) than \(newest)",
                     remedy: IdleWorkers.remedy, command: ["members"]))
         }
         return problems

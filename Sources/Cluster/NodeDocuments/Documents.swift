@@ -4,20 +4,11 @@ import Credentials
 import Leases
 import Membership
 import Model
+import NodeCore
 import Protocol
 import Queues
 import Scheduling
 import Wire
-
-extension Query {
-    /// Whether a node can answer alone. All other reads are linearizable and ask the leader first.
-    var isLocal: Bool {
-        switch self {
-        case .status, .members, .leader, .version, .roundTrip, .raft: true
-        default: false
-        }
-    }
-}
 
 extension NodeCore {
     /// The answer from the state that this node has applied. Public for drivers, which serve watches.
@@ -34,7 +25,7 @@ extension NodeCore {
         case .raft: return .success(raftDocument)
         case .roundTrip(let a, let b): return rtt(a, b)
         case .queues, .localQueues:
-            return .success(state.queues.listDocument(waiting: router.leading.parked.countsByTube, now: queueTime))
+            return .success(state.queues.listDocument(waiting: waitingByTube, now: queueTime))
         case .queueTotals: return .success(state.queues.statsDocument())
         case .queue(let tube):
             let use: TubeUse? = state.queues.remembers(tube: tube) ? TubeUse() : nil
@@ -110,7 +101,7 @@ extension NodeCore {
         case .scatterRecord(let id, let segments, let batches):
             return found(scatterRecord(id, segments: segments, batches: batches) { $0 }, "gather \(id)")
         case .credentials:
-            return .success(state.credentials.listDocument(at: (clocks.minute(now: now) ?? clocks.ownMinute ?? 0) * 60))
+            return .success(state.credentials.listDocument(at: agreedMinute * 60))
         case .keys:
             let keys = keyRegister.revision > 0 ? keyRegister : options.keys
             return .success(keys?.document ?? ["keys": []])
@@ -135,22 +126,14 @@ extension NodeCore {
         return { id in members.member(id).map { ($0.name, $0.address.hostText) } }
     }
 
-    /// The nodes that cannot report on their pods, each with the reason.
-    var silentNodes: [NodeID: String] {
-        var nodes: [NodeID: String] = [:]
-        for id in reconciler.downSince.keys where fitness.outages.timeCutOff(id).elapsed >= options.silentNodeGrace {
-            if membership.member(id)?.state.isPresent != true {
-                nodes[id] = "it is down, and no other node can take the pod"
-            }
-        }
-        for id in fitness.verdict.detached { nodes[id] = roster.reason(for: id) }
-        return nodes
+    private var architectures: Set<String> {
+        Set(membership.members.compactMap { GossipMeta(decoding: $0.meta)?.architecture }).subtracting([""])
     }
 
     private func addressOfNode(_ id: NodeID) -> SocketAddress? { membership.member(id)?.address }
 
     private func role(of id: NodeID) -> String {
-        if history.fence != nil, id == options.id { return "fenced" }
+        if fenceError != nil, id == options.id { return "fenced" }
         guard let raft else { return "none" }
         if raft.leader == id { return "leader" }
         if raft.configuration.isVoter(id) { return "voter" }
@@ -158,7 +141,7 @@ extension NodeCore {
     }
 
     private var leaderJSON: JSONValue {
-        guard history.fence == nil, let leader = raft?.leader else { return .null }
+        guard fenceError == nil, let leader = raft?.leader else { return .null }
         return [
             "id": .string(leader.description), "name": .string(displayName(leader)),
             "address": JSONValue(membership.member(leader)?.address.description),
@@ -235,7 +218,7 @@ extension NodeCore {
                 "reserved": JSONValue(queues.reserved),
                 "delayed": JSONValue(queues.delayed), "buried": JSONValue(queues.buried),
             ],
-            "queueMemory": queueMemory.document(used: state.queues.memoryBytes),
+            "queueMemory": queueMemoryDocument,
             "pods": [
                 "running": JSONValue(pods.running), "pending": JSONValue(pods.pending),
                 "failed": JSONValue(pods.failed),
@@ -310,127 +293,6 @@ extension NodeCore {
         }
         let milliseconds: JSONValue = other.rtt.map { .double(Double($0.nanoseconds / 1_000) / 1_000) } ?? .null
         return .success(["a": .string(first.name), "b": .string(second.name), "rttMilliseconds": milliseconds])
-    }
-}
-
-extension NodeCore {
-    // MARK: - Queries of the driver
-
-    /// The node to which a pod is bound; nil if the pod is unbound or unknown.
-    public func podNode(_ name: String) -> NodeID? {
-        history.fence == nil ? state.scheduling.pod(named: name)?.node : nil
-    }
-
-    /// The pods bound to this node, as far as it has applied the log.
-    public var ownPods: [PodRecord] { history.fence == nil ? state.scheduling.pods(on: options.id) : [] }
-
-    /// Whether a pod has won its leader election, as far as this node has applied the log.
-    public func leads(_ pod: PodSpec) -> Bool { pod.leads(state.leases.podThatHolds) }
-
-    /// The ports of a pod for which each of its Services has another pod.
-    public func replaceablePorts(of pod: String) -> Set<UInt16> {
-        state.scheduling.replaceablePorts(of: pod, holders: state.leases.podThatHolds)
-    }
-
-    /// The name of the CronJob to which a pod belongs, if any.
-    public func cronJob(of pod: PodRecord) -> String? { state.scheduling.cronJob(of: pod) }
-
-    /// What to do about the volumes on this node's disk, as far as it has applied the log. Nil if the node belongs to
-    /// no cluster yet, or is fenced because its log conflicts with the cluster's.
-    public func ownVolumes(stored: [VolumeID], wasReset: Bool = false) -> NodeVolumes? {
-        guard history.fence == nil, let members = raft?.configuration.members else { return nil }
-        return state.scheduling.volumes(on: options.id, stored: stored, wasReset: wasReset) { other in
-            if state.scheduling.isRetired(other) { return true }
-            guard let member = membership.member(other) else { return !members.contains(other) }
-            // The other node also counts as gone if it is down and this node has taken over its name or address.
-            return !member.state.isPresent
-                && (member.name == options.name || member.address == membership.member(options.id)?.address)
-        }
-    }
-
-    /// The ports of all members: gossip and streams, consoles, and queues. Those of this node are also listed with a loopback address.
-    public var clusterPorts: Set<SocketAddress> {
-        var ports = Set([options.httpPort, options.queuePort].map(SocketAddress.loopback))
-        for member in membership.members {
-            let meta = GossipMeta(decoding: member.meta)
-            for port in [member.address.port, meta?.httpPort ?? 0, meta?.queuePort ?? 0] {
-                ports.insert(SocketAddress(host: member.address.host, port: port))
-            }
-        }
-        return ports.filter { $0.port > 0 }
-    }
-
-    /// All Services, as far as this node has applied the log.
-    public var services: ServiceNames { history.fence == nil ? state.scheduling.serviceNames : ServiceNames() }
-
-    private var architectures: Set<String> {
-        Set(membership.members.compactMap { GossipMeta(decoding: $0.meta)?.architecture }).subtracting([""])
-    }
-
-    /// The Secret with this name. Its values are encrypted.
-    public func secret(named name: String) -> ConfigObject? { state.scheduling.config(ConfigReference(.secret, name)) }
-
-    /// The image for which a name stands; nil for an unknown name.
-    public func image(named name: String) -> ImageRecord? {
-        history.fence == nil ? state.scheduling.image(named: name) : nil
-    }
-
-    /// All images that have names in the cluster; nil if this node does not know them yet.
-    public var images: [ImageRecord]? { history.fence == nil && hasCaughtUp ? state.scheduling.images : nil }
-
-    public func credential(_ id: CredentialID) -> Credential? { state.credentials[id] }
-
-    /// Why the credential gives no access at this time; nil if it is valid. `isKnown` is false if the credential is
-    /// unknown here, which may only mean that this node lags behind the log.
-    public func refusal(of credential: CredentialID, seconds: UInt64) -> (error: CoterieError, isKnown: Bool)? {
-        guard let record = state.credentials[credential] else {
-            return (AccessTable.invalidCredential, false)
-        }
-        guard record.isExpired(at: seconds) else { return nil }
-        let end = LogTime.seconds(milliseconds: record.expires * 1_000)
-        let name = record.name.isEmpty ? "" : " (\(record.name))"
-        let error = CoterieError(
-            .notAllowed, "the credential \(credential)\(name) expired at \(end)",
-            hint: record.claims.isEmpty
-                ? "ask for a new token" : "an admin renews it with: coterie credential renew \(credential)")
-        return (error, true)
-    }
-
-    /// The error if a client's key for this credential was derived from `issuer`, but the credential was created with
-    /// another issuing key; otherwise nil. This stops someone who has stolen an old issuing key from deriving keys for
-    /// newer credentials.
-    public func refusal(of credential: CredentialID, issuedBy issuer: String) -> CoterieError? {
-        guard let record = state.credentials[credential], !record.issuer.isEmpty, record.issuer != issuer else {
-            return nil
-        }
-        return AccessTable.invalidCredential
-    }
-
-    /// Which keys the cluster has, as far as this node has applied the log.
-    public var keyRegister: KeyRegister { state.credentials.keys }
-
-    /// The frame for a chunk of a snapshot that is sent to a follower; nil if the follower's address is unknown.
-    public func snapshotFrame(_ chunk: InstallSnapshot, to: NodeID) -> NodeEffect? {
-        guard let member = membership.member(to) else { return nil }
-        let envelope = RaftEnvelope(
-            group: lineage.rawValue, from: options.id, to: to, message: .installSnapshot(chunk))
-        return .peerFrame(.raft, envelope.encoded, to: to, address: member.address)
-    }
-}
-
-extension NodeCore {
-    /// Answers a query of the queue protocol after `localReadReady`. `node` holds the statistics that only the driver
-    /// knows.
-    public func queueAnswer(_ query: BeanstalkSession.Query, node: NodeStatistics, by authority: Authority)
-        -> BeanstalkSession.Outcome
-    {
-        switch AccessTable.verdict(on: .queueQuery(query), by: authority, state) {
-        case .allowed: break
-        case .refused(let error): return .result(.refused(error.code, error.message))
-        // After `localReadReady` this node is up to date, so an unknown job does not exist.
-        case .unknownJob: return .notFound
-        }
-        return state.queues.answer(query, node: node, now: queueTime)
     }
 }
 

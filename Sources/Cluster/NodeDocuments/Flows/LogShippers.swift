@@ -2,6 +2,7 @@
 // state soon has only their replacements, but the lines that they had not shipped are still on that node's disk.
 import Membership
 import Model
+import NodeCore
 import Scheduling
 
 extension PodSpec {

@@ -2,6 +2,7 @@
 // status. The containers that Coterie supplies, such as its sidecars, write notices themselves. The node writes one for
 // a container that is throttled at its CPU limit.
 import Model
+import NodeCore
 import Scheduling
 
 extension ProblemList {

@@ -1,18 +1,12 @@
 // The data and work that remain on a node that is being drained or removed, according to the replicated state.
 import Membership
 import Model
+import NodeCore
 import ScatterJobs
 import Scheduling
 import Wire
 
 extension NodeCore {
-    /// The other nodes that can take over this one's data.
-    public var homes: [SocketAddress] { roster.homes.filter { $0 != options.id }.compactMap(membership.address) }
-
-    public func isWorker(_ id: NodeID) -> Bool { roster.isWorker(id) }
-    public func givesUpCopies(_ id: NodeID) -> Bool { roster.givesUpCopies(id) }
-    public func isUnreached(_ id: NodeID) -> Bool { state.scheduling.has(.unreached, id) }
-
     /// The fields of the `handover` document, which lists the data and pods that remain on a node. Covers only the
     /// fields that can be computed without reading the node's disk.
     public func handoverMembers(of id: NodeID) -> JSONMembers {

@@ -1,6 +1,7 @@
 // The one rule for all flows: decides from the successive accounts of a flow whether it is in trouble. Silence is no
 // trouble, and neither is input that is dropped on purpose.
 import Model
+import NodeCore
 import Protocol
 
 struct FlowWatch: Sendable {

@@ -1,6 +1,7 @@
 // The rate, latency and missing shards of standing services (long-running scatter-gather services), from the last
 // report of each root pod. The reports are kept in this node's memory, and are not part of the replicated state.
 import Model
+import NodeCore
 import Protocol
 import Scheduling
 import Wire

@@ -1,7 +1,20 @@
 // The problems of nodes.
+import Membership
 import Model
+import NodeCore
 import Scheduling
 import Wire
+
+/// One fault of a node, and since when.
+struct NodeFault: Sendable {
+    var id: NodeID
+    var name: String
+    var cause: NodeFaultCause
+    /// When the fault began, in milliseconds since 1970.
+    var since: UInt64
+    /// Whether this is the answering node, and it cannot follow the log.
+    var isOutdatedSource: Bool = false
+}
 
 extension ProblemList {
     var claimProblems: [Problem] {
@@ -114,6 +127,25 @@ extension ProblemList {
                 return problem(
                     .noNftables, "cannot connect its pods to Services", "the program nft is missing",
                     "on that host: apt install nftables; then restart its pods", ["doctor"])
+            }
+        }
+    }
+}
+
+extension NodeCore {
+    /// The faults of all members. Leaves out a dead node that was removed, or whose name a live node has taken.
+    func nodeFaults(_ time: ProblemList.Time) -> [NodeFault] {
+        let members: [GossipMember] = membership.members
+        let present = Set(members.filter(\.state.isPresent).map(\.name))
+        return members.flatMap { member -> [NodeFault] in
+            guard member.state.isPresent || !present.contains(member.name) && !state.scheduling.isRetired(member.id)
+            else { return [] }
+            return faults(of: member).map { cause in
+                let age: TimeSpan = now - (start(of: cause, on: member.id))
+                let since: UInt64 = time.wall(ago: UInt64(clamping: age.milliseconds))
+                return NodeFault(
+                    id: member.id, name: member.name, cause: cause, since: since,
+                    isOutdatedSource: member.id == options.id && isOutdated)
             }
         }
     }
