@@ -16,8 +16,9 @@ let ground = inFolder(
             name: "CCompression", pkgConfig: "libzstd",
             providers: [.apt(["libzstd-dev", "zlib1g-dev", "liblzma-dev", "libbz2-dev"])]),
         .target(name: "CPlatform"),
-        .target(name: "Model"),
-        .target(name: "Wire", dependencies: ["CPlatform", "Model"]),
+        .target(name: "CPure", linkerSettings: [.linkedLibrary("resolv")]),
+        .target(name: "Model", dependencies: ["CPure"]),
+        .target(name: "Wire", dependencies: ["CPlatform", "CPure", "Model"]),
         .target(name: "Security", dependencies: ["COpenSSL", "Model", "Wire"]),
         .target(name: "EventLoop", dependencies: ["CPlatform", "CUV", "Model"]),
         .target(name: "Transport", dependencies: ["Model", "Wire", "Security", "EventLoop"]),
@@ -125,7 +126,7 @@ let jobs = inFolder(
         .target(
             name: "JobFiles",
             dependencies: ["CCompression", "Model", "Wire", "Security", "EventLoop", "Transport", "ScatterCore"]),
-        .target(name: "ScatterCore", dependencies: ["Model", "Wire", "ScatterJobs"]),
+        .target(name: "ScatterCore", dependencies: ["CPure", "Model", "Wire", "ScatterJobs"]),
         .target(
             name: "ScatterClient",
             dependencies: [

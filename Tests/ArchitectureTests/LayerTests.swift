@@ -176,7 +176,10 @@ struct LayerTests {
     }
 
     @Test func pureTargetsTouchNoWorld() throws {
-        let forbidden: Set = ["Foundation", "Glibc", "Dispatch", "CUV", "Darwin", "Musl", "EventLoop"]
+        // Whole libraries bring clocks and files along. CPure has the C library's pure functions.
+        let forbidden: Set = [
+            "Foundation", "FoundationEssentials", "Glibc", "Dispatch", "CUV", "Darwin", "Musl", "EventLoop",
+        ]
         let pure = try LayerTests.table().filter { $0.value.isPure }.keys
         #expect(pure.count >= 12)
         for target in pure {
@@ -186,6 +189,12 @@ struct LayerTests {
                     "\(target)/\(file) imports \(module): pure targets have no input, output, clock or threads")
             }
         }
+    }
+
+    @Test func thePureHeaderShowsNothingElseOfTheCLibrary() throws {
+        let header = LayerTests.root.appendingPathComponent("Sources/Ground/CPure/include/CPure.h")
+        let includes = try LayerTests.lines(of: header, withOneOf: ["#include"])
+        #expect(includes == "#include <stdbool.h>\n#include <stddef.h>\n#include <stdint.h>\n")
     }
 
     @Test func theSimulatorLinksNoLoop() throws {

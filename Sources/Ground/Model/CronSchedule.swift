@@ -1,4 +1,5 @@
 // The times at which a CronJob starts, in the notation of cron: minute, hour, day of the month, month, day of the week.
+import CPure
 
 /// A schedule in UTC. Times are minutes since 1970.
 public struct CronSchedule: Hashable, Sendable {
@@ -129,10 +130,10 @@ public struct CronSchedule: Hashable, Sendable {
 
     /// As in cron: if both the day of the month and the day of the week are limited, either is enough.
     private func contains(day: Int) -> Bool {
-        let date = LogTime.civil(days: day)
-        guard months.contains(date.month) else { return false }
+        let date: pure_date = pure_date_of_day(Int64(day))
+        guard months.contains(Int(date.month)) else { return false }
         // 1 January 1970 was a Thursday.
-        let isDay = days.contains(date.day)
+        let isDay = days.contains(Int(date.day))
         let isWeekday = weekdays.contains((day + 4) % 7)
         return days.isAny || weekdays.isAny ? isDay && isWeekday : isDay || isWeekday
     }

@@ -1,3 +1,5 @@
+import CPure
+
 /// An IP address with port, or the path of a Unix socket. Host names must be resolved before.
 public struct SocketAddress: Hashable, Sendable, Comparable, CustomStringConvertible {
     public enum Host: Hashable, Sendable {
@@ -93,44 +95,17 @@ private func decimal(_ text: some StringProtocol, max: Int) -> Int? {
 /// Reads eight groups of hexadecimal digits. A single run of zero groups may be written as `::`. Embedded IPv4
 /// addresses and zones are not supported.
 private func parseV6(_ text: some StringProtocol) -> SocketAddress.Host? {
-    func groups(_ part: Substring) -> [UInt16]? {
-        if part.isEmpty { return [] }
-        var values: [UInt16] = []
-        for digits in part.split(separator: ":", omittingEmptySubsequences: false) {
-            guard digits.utf8.count <= 4, let value = UInt16(hexadecimal: digits.utf8), values.count < 8 else {
-                return nil
-            }
-            values.append(value)
-        }
-        return values
-    }
-    let whole = Substring(text)
-    let all: [UInt16]
-    if let colon = whole.indices.first(where: { whole[$0...].hasPrefix("::") }) {
-        guard let before = groups(whole[..<colon]), let after = groups(whole[whole.index(colon, offsetBy: 2)...]),
-            before.count + after.count < 8
-        else { return nil }
-        all = before + Array(repeating: 0, count: 8 - before.count - after.count) + after
-    } else {
-        guard let found = groups(whole), found.count == 8 else { return nil }
-        all = found
-    }
-    let high = all[..<4].reduce(UInt64(0)) { $0 << 16 | UInt64($1) }
-    let low = all[4...].reduce(UInt64(0)) { $0 << 16 | UInt64($1) }
-    return .v6(high: high, low: low)
+    var address: (high: UInt64, low: UInt64) = (0, 0)
+    guard !text.utf8.contains(where: { $0 == UInt8(ascii: ".") || $0 == 0 }), pure_ipv6_parse(String(text), &address)
+    else { return nil }
+    return .v6(high: UInt64(bigEndian: address.high), low: UInt64(bigEndian: address.low))
 }
 
 /// Formats an address as in RFC 5952: in lower case, with `::` for the longest run of at least two zero groups.
 private func formatV6(_ high: UInt64, _ low: UInt64) -> String {
-    let groups = (0..<8).map { UInt16(truncatingIfNeeded: ($0 < 4 ? high : low) >> UInt64((3 - $0 % 4) * 16)) }
-    var best: Range<Int> = 0..<0
-    var start = 0
-    while start < 8 {
-        var end = start
-        while end < 8 && groups[end] == 0 { end += 1 }
-        if end - start >= 2 && end - start > best.count { best = start..<end }
-        start = max(end, start + 1)
-    }
-    func text(_ part: ArraySlice<UInt16>) -> String { part.map { String($0, radix: 16) }.joined(separator: ":") }
-    return best.isEmpty ? text(groups[...]) : text(groups[..<best.lowerBound]) + "::" + text(groups[best.upperBound...])
+    let address: [UInt64] = [high.bigEndian, low.bigEndian]
+    let text = String(unsafeUninitializedCapacity: 46) { pure_ipv6_text(address, $0.baseAddress, $0.count) }
+    // The library writes an embedded IPv4 address with dots, which `parseV6` would refuse.
+    guard text.contains("."), let colon = text.lastIndex(of: ":") else { return text }
+    return text[...colon] + String(low >> 16 & 0xFFFF, radix: 16) + ":" + String(low & 0xFFFF, radix: 16)
 }

@@ -1,21 +1,15 @@
+// FoundationEssentials has Base64 too. But even an internal import shows its extensions to every target that imports this
+// one, where they replace methods of the standard library such as `firstRange(of:)`.
+import CPure
+
 /// Base64 of RFC 4648, section 4, without line breaks.
 public enum Base64 {
-    private static let alphabet = Array("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/".utf8)
-
     public static func encode(_ bytes: [UInt8]) -> String {
-        var out: [UInt8] = []
-        out.reserveCapacity((bytes.count + 2) / 3 * 4)
-        var i = 0
-        while i < bytes.count {
-            let count = min(3, bytes.count - i)
-            var group: UInt32 = 0
-            for k in 0..<3 { group = group << 8 | (k < count ? UInt32(bytes[i + k]) : 0) }
-            for k in 0..<4 {
-                out.append(k <= count ? alphabet[Int(group >> UInt32(18 - 6 * k) & 63)] : UInt8(ascii: "="))
-            }
-            i += 3
+        let length: Int = (bytes.count + 2) / 3 * 4
+        return String(unsafeUninitializedCapacity: length + 1) { text in
+            pure_base64_encode(bytes, bytes.count, text.baseAddress, text.count)
+            return length
         }
-        return String(decoding: out, as: UTF8.self)
     }
 
     /// Strict: nil for any text that ``encode(_:)`` would not produce.
@@ -23,35 +17,11 @@ public enum Base64 {
 
     /// Strict: nil for any text that ``encode(_:)`` would not produce.
     public static func decode(_ text: [UInt8]) -> [UInt8]? {
-        guard text.count % 4 == 0 else { return nil }
-        var out: [UInt8] = []
-        out.reserveCapacity(text.count / 4 * 3)
-        var i = 0
-        while i < text.count {
-            let last = i + 4 == text.count
-            let padding = !last ? 0 : text[i + 3] != UInt8(ascii: "=") ? 0 : text[i + 2] != UInt8(ascii: "=") ? 1 : 2
-            var group: UInt32 = 0
-            for k in 0..<4 - padding {
-                guard let value = value(text[i + k]) else { return nil }
-                group = group << 6 | value
-            }
-            group <<= UInt32(6 * padding)
-            let bytes = [UInt8(group >> 16 & 255), UInt8(group >> 8 & 255), UInt8(group & 255)]
-            guard bytes[(3 - padding)...].allSatisfy({ $0 == 0 }) else { return nil }
-            out += bytes[..<(3 - padding)]
-            i += 4
-        }
-        return out
-    }
-
-    private static func value(_ byte: UInt8) -> UInt32? {
-        switch byte {
-        case UInt8(ascii: "A")...UInt8(ascii: "Z"): UInt32(byte - UInt8(ascii: "A"))
-        case UInt8(ascii: "a")...UInt8(ascii: "z"): UInt32(byte - UInt8(ascii: "a")) + 26
-        case UInt8(ascii: "0")...UInt8(ascii: "9"): UInt32(byte - UInt8(ascii: "0")) + 52
-        case UInt8(ascii: "+"): 62
-        case UInt8(ascii: "/"): 63
-        default: nil
-        }
+        var bytes: [UInt8] = Array(repeating: 0, count: text.count / 4 * 3 + 1)
+        let count: Int = Int(pure_base64_decode(text + [0], &bytes, bytes.count))
+        // The library skips white space and stops at a zero byte. The text is then too long for its bytes.
+        guard count >= 0, (count + 2) / 3 * 4 == text.count else { return nil }
+        bytes.removeLast(bytes.count - count)
+        return bytes
     }
 }

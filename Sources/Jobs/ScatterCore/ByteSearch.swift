@@ -1,9 +1,13 @@
-// Searches bytes one 64-bit word at a time. This target must not import the C library, so it cannot call memchr.
+// Searches bytes. What the C library has no function for is done one 64-bit word at a time.
+import CPure
 
 extension UnsafeRawBufferPointer {
     /// The first offset from `start` on that holds `byte`.
     @inline(__always)
-    func find(_ byte: UInt8, from start: Int) -> Int? { find(byte, byte, byte, from: start) }
+    func find(_ byte: UInt8, from start: Int) -> Int? {
+        guard let baseAddress, start < count else { return nil }
+        return pure_find_byte(baseAddress + start, byte, count - start).map { $0 - baseAddress }
+    }
 
     /// The first offset from `start` on that holds one of three bytes.
     @inline(__always)
@@ -24,13 +28,8 @@ extension UnsafeRawBufferPointer {
 
     /// The last offset in `range` that holds `byte`.
     func findLast(_ byte: UInt8, in range: Range<Int>) -> Int? {
-        var end = range.upperBound
-        while end &- 8 >= range.lowerBound {
-            let found: UInt64 = equalBytes(byte, in: word(at: end &- 8))
-            if found != 0 { return end &- 1 &- found.leadingZeroBitCount >> 3 }
-            end &-= 8
-        }
-        return (range.lowerBound..<end).last { self[$0] == byte }
+        guard let baseAddress else { return nil }
+        return pure_find_last_byte(baseAddress + range.lowerBound, byte, range.count).map { $0 - baseAddress }
     }
 
     /// Moves `offset` past up to `limit` occurrences of `byte`, or to the end if there are fewer. Returns their number.

@@ -189,13 +189,12 @@ package struct SnapshotInspect: ParsableCommand {
         let cluster = document["cluster"] ?? .null
         let contents = document["contents"] ?? .null
         let jobs = contents["jobs"] ?? .null
-        let seconds = document.int("savedAtMilliseconds") / 1_000
+        let saved: String = LogTime.seconds(milliseconds: UInt64(clamping: document.int("savedAtMilliseconds")))
         var table = Table("file", document.cell("file"))
         table.add(
             "cluster", "\(cluster.cell("name"))  lineage \(cluster.cell("lineage"))  epoch \(cluster.cell("epoch"))")
         table.add("as of", "entry \(document.cell("index")) of term \(document.cell("term"))")
-        table.add(
-            "saved", "\(utcText(seconds: seconds)) through \(document.cell("node")) (\(document.cell("version")))")
+        table.add("saved", "\(saved) through \(document.cell("node")) (\(document.cell("version")))")
         table.add("voters", document.cell("voters"))
         if !document.list("learners").isEmpty { table.add("learners", document.cell("learners")) }
         table.add("state", "\(document.cell("stateBytes")) bytes")
@@ -204,15 +203,6 @@ package struct SnapshotInspect: ParsableCommand {
             "jobs", ["ready", "reserved", "delayed", "buried"].map { "\(jobs.int($0)) \($0)" }.joined(separator: "  "))
         for key in ["leases", "pods", "gathers", "sessions"] { table.add(key, contents.cell(key)) }
         return table.text()
-    }
-
-    private static func utcText(seconds: Int64) -> String {
-        var time = time_t(seconds)
-        var parts = tm()
-        gmtime_r(&time, &parts)
-        func two(_ value: Int32) -> String { value < 10 ? "0\(value)" : "\(value)" }
-        return "\(1900 + parts.tm_year)-\(two(parts.tm_mon + 1))-\(two(parts.tm_mday))T\(two(parts.tm_hour)):"
-            + "\(two(parts.tm_min)):\(two(parts.tm_sec))Z"
     }
 }
 

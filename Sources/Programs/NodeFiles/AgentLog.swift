@@ -54,17 +54,7 @@ public struct AgentLog: Sendable {
 }
 
 /// The current time as RFC 3339 in UTC, with milliseconds.
-package func wallTime() -> String {
-    var clock = timespec()
-    clock_gettime(CLOCK_REALTIME, &clock)
-    var parts = tm()
-    gmtime_r(&clock.tv_sec, &parts)
-    func two(_ value: Int32) -> String { value < 10 ? "0\(value)" : "\(value)" }
-    let milliseconds = clock.tv_nsec / 1_000_000
-    let fraction = String(String(1_000 + milliseconds).dropFirst())
-    return
-        "\(1900 + parts.tm_year)-\(two(parts.tm_mon + 1))-\(two(parts.tm_mday))T\(two(parts.tm_hour)):\(two(parts.tm_min)):\(two(parts.tm_sec)).\(fraction)Z"
-}
+package func wallTime() -> String { LogTime.text(nanoseconds: wallClockMilliseconds() * 1_000_000).prefix(23) + "Z" }
 
 /// Milliseconds since 1970.
 package func wallClockMilliseconds() -> UInt64 {
