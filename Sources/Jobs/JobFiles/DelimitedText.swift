@@ -1,6 +1,7 @@
 // Reads a whole CSV or TSV file into cells, as spreadsheets export it and as people type it. Ambiguous input is an
 // error.
 import Model
+import Wire
 
 struct DelimitedText {
     struct Row {
@@ -22,7 +23,7 @@ struct DelimitedText {
     private static let space = UInt8(ascii: " ")
 
     private let name: String
-    private var bytes: ArraySlice<UInt8>
+    private var bytes: [UInt8]
     private var at: Int = 0
     private var line: Int = 1
     /// The line on which the current row begins, and the number of bytes that the row may still grow by.
@@ -34,13 +35,12 @@ struct DelimitedText {
 
     /// - Parameter name: the file's name, for error messages.
     init(_ file: [UInt8], name: String) throws(CoterieError) {
-        (self.name, bytes) = (name, file[...])
-        try decode()
+        (self.name, bytes) = (name, try DelimitedText.utf8(of: file, name: name))
         // DOS ends a file with Ctrl-Z.
-        if bytes.last == 26 { bytes = bytes.dropLast() }
-        at = bytes.startIndex
+        if bytes.last == 26 { bytes.removeLast() }
+        while bytes[at...].starts(with: ByteOrderMark.bytes) { at += ByteOrderMark.bytes.count }
         // Excel names the delimiter in a first line such as `sep=;`.
-        if bytes.starts(with: "sep=".utf8), bytes.count > 5, isLineEnd(at: at + 5) {
+        if bytes[at...].starts(with: "sep=".utf8), bytes.count > at + 5, isLineEnd(at: at + 5) {
             (delimiter, at) = (bytes[at + 4], at + 5)
             endLine()
         } else {
@@ -60,41 +60,33 @@ struct DelimitedText {
 
     // MARK: - Encoding and dialect
 
-    private mutating func decode() throws(CoterieError) {
+    /// The file's text. It is UTF-8, unless its byte order mark declares UTF-16.
+    private static func utf8(of file: [UInt8], name: String) throws(CoterieError) -> [UInt8] {
         let remedy: String = "save it as CSV in UTF-8"
-        if bytes.starts(with: [0x50, 0x4B, 3, 4]) || bytes.starts(with: [0xD0, 0xCF, 0x11, 0xE0]) {
-            throw CoterieError(.badInput, "\(name) is a workbook or an archive, and not CSV or TSV", hint: remedy)
-        }
-        if bytes.starts(with: [0x1F, 0x8B]) {
-            throw CoterieError(.badInput, "\(name) is compressed with gzip", hint: "decompress it")
-        }
-        if bytes.starts(with: [0xFF, 0xFE]) || bytes.starts(with: [0xFE, 0xFF]) {
-            let high: Int = bytes[0] == 0xFE ? 0 : 1
-            let units: some Sequence<UInt16> = stride(from: 0, to: bytes.count - 1, by: 2).lazy.map { [bytes] in
-                UInt16(bytes[$0 + high]) << 8 | UInt16(bytes[$0 + 1 - high])
+        var text: [UInt8] = file
+        if let format = ForeignFormat(beginning: file[...]) {
+            guard format == .encoding("UTF-16") else {
+                throw CoterieError(.badInput, "\(name) is \(format.name)", hint: format.remedy)
             }
-            var text: [UInt8] = []
-            text.reserveCapacity(bytes.count / 2 * 3)
-            let isDamaged: Bool = transcode(
-                units.makeIterator(), from: UTF16.self, to: UTF8.self, stoppingOnError: true
-            ) {
-                text.append($0)
+            let high: Int = file[0] == 0xFE ? 0 : 1
+            let units: some Sequence<UInt16> = stride(from: 0, to: file.count - 1, by: 2).lazy.map {
+                UInt16(file[$0 + high]) << 8 | UInt16(file[$0 + 1 - high])
             }
-            guard bytes.count % 2 == 0, !isDamaged else {
+            guard file.count % 2 == 0, let decoded = String(validating: units, as: UTF16.self) else {
                 throw CoterieError(.badInput, "\(name) is damaged UTF-16", hint: remedy)
             }
-            bytes = text[...]
+            text = Array(decoded.utf8)
         }
-        while bytes.starts(with: [0xEF, 0xBB, 0xBF]) { bytes = bytes.dropFirst(3) }
-        guard !bytes.contains(0) else {
+        guard !text.contains(0) else {
             throw CoterieError(.badInput, "\(name) has zero bytes, as UTF-16 or a binary file has", hint: remedy)
         }
+        return text
     }
 
     /// Chooses the most frequent delimiter in the first line that contains any text.
     private mutating func detectDelimiter() throws(CoterieError) {
         var (header, isQuoted, hasText): ([UInt8], Bool, Bool) = ([], false, false)
-        for byte in bytes {
+        for byte in bytes[at...] {
             if byte == DelimitedText.quote { isQuoted.toggle() }
             if !isQuoted, byte == 10 || byte == 13 {
                 if hasText { break }

@@ -2,6 +2,7 @@
 import Glibc
 import Model
 import Transport
+import Wire
 
 struct IgnoreRules {
     private struct Rule {
@@ -73,7 +74,7 @@ struct IgnoreRules {
         // Like git, do not follow a link.
         guard fileStatus(file)?.kind == S_IFREG else { return }
         let bytes: [UInt8] = try readFile(file, limit: 16 << 20)
-        for line in bytes.dropFirst(bytes.starts(with: [0xEF, 0xBB, 0xBF]) ? 3 : 0).split(separator: 10) {
+        for line in ByteOrderMark.dropped(from: bytes[...]).split(separator: 10) {
             if let rule = rule(line) { rules.append(rule) }
         }
     }

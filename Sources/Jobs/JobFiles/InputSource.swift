@@ -3,6 +3,7 @@ import EventLoop
 import Glibc
 import Model
 import ScatterCore
+import Wire
 
 /// Calls block. Make them on any thread, one at a time.
 package final class InputSource: @unchecked Sendable {

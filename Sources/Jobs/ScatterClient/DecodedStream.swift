@@ -3,6 +3,7 @@ import EventLoop
 import JobFiles
 import Model
 import ScatterCore
+import Wire
 
 /// Confined to the one loop of its process.
 package final class DecodedStream {

@@ -7,6 +7,7 @@ import Model
 import Protocol
 import ScatterCore
 import ScatterJobs
+import Wire
 
 public final class JobFeeder {
     /// How many segments are uploaded at a time. That is enough to keep the connection busy while nodes replicate
@@ -184,7 +185,7 @@ public final class JobFeeder {
     private func add(_ range: ShardRange, _ input: ArraySlice<UInt8>, at start: Int) {
         var range = range
         if handle.job.spec.sharder == .arguments, format.records != .nulTerminated {
-            if range.start == 0, range.count >= 3, head.starts(with: [0xEF, 0xBB, 0xBF]) { range.start = 3 }
+            if range.start == 0, range.count >= 3, head.starts(with: ByteOrderMark.bytes) { range.start = 3 }
             let last = Int(range.end) - 1 - start
             if range.count > 0, (last >= 0 ? input[input.startIndex + last] : lastByte) == 13 { range.end -= 1 }
         }

@@ -1,4 +1,5 @@
 // Every shard gets the input's header, so every result may start with a header. The output needs only the first.
+import Wire
 
 /// Decides how much of each result's beginning repeats the header of the first result that has any output. A beginning is a
 /// header if the user has said so, or if it repeats the input's header or column names. Anything else is kept as data.
@@ -99,7 +100,7 @@ public struct HeaderFilter: Sendable {
     /// such line must occur in the input's header, or begin with the same comment character (such as `#`) as the
     /// input's header.
     private func recognised(in result: [UInt8]) -> Header? {
-        let start: Int = result.starts(with: RecordFormat.byteOrderMark) ? 3 : 0
+        let start: Int = ByteOrderMark.dropped(from: result[...]).startIndex
         if input.last == 0 {
             return result.starts(with: input) ? Header(identity: [], end: input.count, terminatorBytes: 1) : nil
         }

@@ -1,11 +1,9 @@
 // Signs that the input is not what the job's record format assumes.
+import Wire
 
 public enum InputWarning: Hashable, Sendable, CustomStringConvertible {
-    case compressed(Compression)
-    /// An archive or another format that has no lines.
-    case binary(String, remedy: String)
-    /// Text in an encoding in which a line break has several bytes. The string is the encoding's name for `iconv`.
-    case encoding(String)
+    /// The input is not text that can be split into records.
+    case foreign(ForeignFormat)
     /// Lines end with a carriage return alone.
     case carriageReturns
     /// Records should end with a zero byte, but the input has lines instead.
@@ -27,18 +25,25 @@ public enum InputWarning: Hashable, Sendable, CustomStringConvertible {
     /// A warning about data that the job takes from another job.
     case source(String)
 
-    public static let utf16 = InputWarning.encoding("UTF-16")
+    /// The reason why input with these first bytes cannot be split into records; nil if it can be split.
+    init?(beginning: [UInt8], records: RecordFormat.Records) {
+        // NUL-terminated items of one letter look like UTF-16, so such input is not tested for encodings without a byte
+        // order mark. Other input may be binary on purpose, so it takes four characters.
+        let characters: Int? = records == .nulTerminated ? nil : 4
+        guard let format = ForeignFormat(beginning: beginning[...], wideCharacters: characters) else { return nil }
+        self = .foreign(format)
+    }
 
     public var description: String {
         switch self {
         case .sampleSheet(let text), .cache(let text), .source(let text): text
-        case .compressed(let format):
+        case .foreign(.compressed(let format)):
             "the input is compressed with \(format.rawValue), but is cut as if it were text "
                 + "(decompress it first, or give the job the option --decompress)"
-        case .binary(let name, let remedy):
+        case .foreign(.binary(let name, let remedy)):
             "the input is \(name), but is cut as if it were text (\(remedy); to pass it on whole, ask for one shard)"
-        case .encoding(let name):
-            "the input is \(name), so its shards are unreadable pieces (convert it with: iconv -f \(name) -t UTF-8)"
+        case .foreign(let encoding):
+            "the input is \(encoding.name), so its shards are unreadable pieces (\(encoding.remedy))"
         case .carriageReturns:
             "the lines of the input end with a carriage return alone, so all of it is one record "
                 + #"(convert it with: tr '\r' '\n')"#
@@ -107,9 +112,9 @@ struct InputProbe: Sendable {
         let sample = UnsafeRawBufferPointer(rebasing: bytes.prefix(Int(InputProbe.sampleBytes - base)))
         var offset = 0
         // A byte order mark would hide a quote at the start of the first field.
-        if base < 3, RecordFormat.byteOrderMark.starts(with: beginning.prefix(3)) {
+        if base < 3, ByteOrderMark.bytes.starts(with: beginning.prefix(3)) {
             offset = min(3 - Int(base), sample.count)
-        } else if base < 3, RecordFormat.byteOrderMark.starts(with: beginning.prefix(Int(base))) {
+        } else if base < 3, ByteOrderMark.bytes.starts(with: beginning.prefix(Int(base))) {
             // The bytes that earlier chunks skipped were not a byte order mark after all, so scan them now.
             var start = 0
             beginning.prefix(Int(base)).withUnsafeBytes { _ = scanner.nextRow(in: $0, base: 0, offset: &start) }

@@ -1,5 +1,6 @@
 // What a record of a job's input is. A shard never splits one.
 import Model
+import Wire
 
 public struct RecordFormat: Hashable, Sendable {
     public enum Records: Hashable, Sendable {
@@ -44,8 +45,6 @@ public struct RecordFormat: Hashable, Sendable {
     /// CSV or TSV with one header row.
     public static let csv = RecordFormat(.csv(delimiter: nil), headerLines: 1)
 
-    static let byteOrderMark: [UInt8] = [0xEF, 0xBB, 0xBF]
-
     /// Whether a leading byte order mark is skipped. It is kept for plain lines without a header, which preserve every
     /// byte, and for NUL-terminated items, which are not text.
     var skipsByteOrderMark: Bool { records == .lines ? headerLines > 0 : records != .nulTerminated }
@@ -61,7 +60,7 @@ public struct RecordFormat: Hashable, Sendable {
     /// - Parameter range: where `bytes` stand in the input.
     public func argument(_ bytes: [UInt8], at range: ShardRange) -> [UInt8] {
         guard records != .nulTerminated else { return bytes }
-        let hasMark: Bool = range.start == 0 && bytes.starts(with: RecordFormat.byteOrderMark)
-        return Array(bytes.dropFirst(hasMark ? 3 : 0).dropLast(bytes.last == 13 ? 1 : 0))
+        let text: ArraySlice<UInt8> = range.start == 0 ? ByteOrderMark.dropped(from: bytes[...]) : bytes[...]
+        return Array(text.dropLast(bytes.last == 13 ? 1 : 0))
     }
 }

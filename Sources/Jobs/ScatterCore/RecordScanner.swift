@@ -1,5 +1,6 @@
 // Finds where the header and the records of a stream end. It keeps no bytes, and the result does not depend on how the stream
 // is cut into chunks.
+import Wire
 
 struct RecordScanner: Sendable {
     private enum Method {
@@ -68,7 +69,7 @@ struct RecordScanner: Sendable {
         var offset = 0
         while let count = markBytes {
             guard offset < bytes.count else { return offset }
-            guard bytes[offset] == RecordFormat.byteOrderMark[count] else {
+            guard bytes[offset] == ByteOrderMark.bytes[count] else {
                 replayFalseMark(count)
                 break
             }
@@ -95,7 +96,7 @@ struct RecordScanner: Sendable {
         markBytes = nil
         guard method == .rows || headerLinesLeft == 0 else { return }
         var offset = 0
-        RecordFormat.byteOrderMark.prefix(count).withUnsafeBytes { _ = nextEnd(in: $0, base: 0, offset: &offset) }
+        ByteOrderMark.bytes.prefix(count).withUnsafeBytes { _ = nextEnd(in: $0, base: 0, offset: &offset) }
     }
 
     /// The input is over. If it has ended within the header, all of it is the header.

@@ -1,6 +1,7 @@
 // Refuses CSV that would silently give wrong shards. The usual causes are spreadsheet exports with title rows above the
 // column names, or in UTF-16.
 import Model
+import Wire
 
 extension RecordFormat {
     /// The number of rows that are searched for the column names.
@@ -11,7 +12,9 @@ extension RecordFormat {
     public func check(beginning: [UInt8]) throws(CoterieError) {
         guard case .csv = records else { return }
         let wrongFormat: InputWarning? = InputWarning(beginning: beginning, records: records)
-        if case .encoding = wrongFormat, let wrongFormat { throw CoterieError(.badInput, wrongFormat.description) }
+        if case .foreign(.encoding) = wrongFormat, let wrongFormat {
+            throw CoterieError(.badInput, wrongFormat.description)
+        }
         guard isHeaderAssumed, wrongFormat == nil, let names = RecordFormat.lateColumnNames(in: beginning),
             names.isClear
         else { return }
@@ -45,7 +48,7 @@ extension RecordFormat {
     /// delimiter.
     private static func rows(of bytes: [UInt8]) -> [[ArraySlice<UInt8>]] {
         var scanner = CSVScanner(delimiter: nil, headerRows: rowsToCheck)
-        var offset: Int = bytes.starts(with: byteOrderMark) ? byteOrderMark.count : 0
+        var offset: Int = ByteOrderMark.dropped(from: bytes[...]).startIndex
         var rows: [[ArraySlice<UInt8>]] = []
         while rows.count < rowsToCheck, case let start = offset,
             bytes.withUnsafeBytes({ scanner.nextRow(in: $0, base: 0, offset: &offset) })

@@ -58,7 +58,8 @@ struct RecordReader {
 
     private mutating func examine(_ beginning: ArraySlice<UInt8>) {
         isAtStart = false
-        if options.checksEncoding { refusal = TextEncoding.refusal(ofFileBeginning: beginning).map { ($0, false) } }
+        guard options.checksEncoding, let format = ForeignFormat(beginning: beginning) else { return }
+        refusal = ("the whole file, which is \(format.name); \(format.remedy)", false)
     }
 
     /// Reads the next record from `start`. `isLast` means that nothing will follow these bytes, so they are complete.

@@ -1,5 +1,6 @@
 // Bytes of an input file as text and lines. No I/O.
 import Model
+import Wire
 
 /// The character encoding of the inputs.
 public enum TextEncoding: Hashable, Sendable {
@@ -28,34 +29,15 @@ public enum TextEncoding: Hashable, Sendable {
         }
         return Array(String(text).utf8)[...]
     }
-
-    /// Why a file that begins with these bytes is not text that can be read; nil if it may be.
-    static func refusal(ofFileBeginning bytes: ArraySlice<UInt8>) -> String? {
-        let zeros = bytes.prefix(4).map { $0 == 0 }
-        if bytes.starts(with: [0xFF, 0xFE]) || bytes.starts(with: [0xFE, 0xFF])
-            || bytes.starts(with: [0, 0, 0xFE, 0xFF])
-            || zeros == [false, true, false, true] || zeros == [true, false, true, false]
-        {
-            return "the whole file, which is UTF-16 or UTF-32; save it as UTF-8, or convert it with iconv"
-        }
-        if bytes.starts(with: [0x1F, 0x8B]) { return "the whole file, which is compressed with gzip; decompress it" }
-        if bytes.starts(with: [0x50, 0x4B, 3, 4]) || bytes.starts(with: [0xD0, 0xCF, 0x11, 0xE0]) {
-            return "the whole file, which is a workbook or a ZIP archive; save it as CSV"
-        }
-        return nil
-    }
 }
 
 /// Lines end with LF, CR LF or CR.
 enum Lines {
-    /// U+FEFF in UTF-8, with which spreadsheets and Windows programs begin their files.
-    private static let byteOrderMark: [UInt8] = [0xEF, 0xBB, 0xBF]
-
     static func isEnding(_ byte: UInt8) -> Bool { byte == 10 || byte == 13 }
 
     /// The position after a byte order mark at `start`. Concatenated files have marks in the middle.
     static func afterMark(_ bytes: [UInt8], _ start: Int) -> Int {
-        start < bytes.count && bytes[start] == 0xEF && bytes[start...].starts(with: byteOrderMark) ? start + 3 : start
+        start < bytes.count && bytes[start] >= 0x80 ? ByteOrderMark.dropped(from: bytes[start...]).startIndex : start
     }
 
     /// Where the text of the line at `start` stops, and where the next line begins. Nil if more bytes are needed to tell.

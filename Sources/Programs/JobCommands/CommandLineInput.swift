@@ -7,6 +7,7 @@ import JobFiles
 import Model
 import ScatterClient
 import ScatterCore
+import Wire
 
 struct CommandLineInput: Sendable {
     /// The input file; nil for standard input.

@@ -201,7 +201,7 @@ struct DataSources: ParsableArguments {
         }
         for path in fromEnvFile {
             let bytes: [UInt8] = try readFile(path, limit: Limits.manifestBytes)
-            let text = bytes.dropFirst(bytes.starts(with: [0xEF, 0xBB, 0xBF]) ? 3 : 0)
+            let text = ByteOrderMark.dropped(from: bytes[...])
             for (number, whole) in text.split(separator: 10, omittingEmptySubsequences: false).enumerated() {
                 let line = whole.dropLast(whole.last == 13 ? 1 : 0).drop { $0 == 32 || $0 == 9 }
                 if line.isEmpty || line.first == UInt8(ascii: "#") { continue }

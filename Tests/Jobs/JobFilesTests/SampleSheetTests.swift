@@ -59,11 +59,19 @@ private func read(_ bytes: some Sequence<UInt8>, files: [String] = [], leaf: Str
         ("a,b\n1,2\n\u{FEFF}a,b", "line 3: the row repeats"),
         ("a,b\n1,2\n\u{FEFF}\"a\",\"b\"", "line 3: the row repeats"),
         ("a,b\n1,\"2\n3,4", "line 2: a quote is not closed"), ("a\n\"1\"2", "text follows"), ("a,b\n", "has no rows"),
-        ("", "has no rows"), ("a\0\n\0", "zero bytes"), ("PK\u{3}\u{4}", "workbook"), ("a,%\n1,2", "no ASCII letter"),
+        ("", "has no rows"), ("a\0\n\0", "UTF-16LE"), ("id\n\0", "zero bytes"), ("PK\u{3}\u{4}", "workbook"),
+        ("a,%\n1,2", "no ASCII letter"),
     ])
     func mistakesAreNamed(text: String, message: String) {
         let error = #expect(throws: CoterieError.self) { try read(text.utf8) }
         #expect(error?.message.contains(message) == true, "\(String(describing: error))")
+    }
+
+    @Test(arguments: ["gzip", "xz", "zstd", "bzip2"]) func aCompressedSheetIsNamed(packer: String) throws {
+        let box = try Sandbox("printf 'a,b\\n1,2\\n' | \(packer) -c >sheet")
+        let error = #expect(throws: CoterieError.self) { try read(box.bytes("sheet")) }
+        #expect(error?.message == "s.csv is compressed with \(packer)")
+        #expect(error?.hint == "decompress it with \(packer) -dc")
     }
 
     @Test func anotherEncodingIsNotGuessed() {

@@ -3,6 +3,7 @@ import Foundation
 import Model
 import ScatterCore
 import Testing
+import Wire
 
 private func warnings(
     _ input: some Sequence<UInt8>, _ kind: ScatterGatherSpec.Sharder = .lines(1 << 30), _ format: RecordFormat = .lines

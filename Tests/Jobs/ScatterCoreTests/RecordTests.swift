@@ -205,8 +205,8 @@ private func randomInput(_ generator: inout SeededGenerator) -> [UInt8] {
         func warnings(_ input: some Sequence<UInt8>, _ kind: Kind = .shards(2), _ format: RecordFormat = .lines)
             -> [InputWarning]
         { run(kind, format, Array(input)) { 1 }.0.warnings }
-        #expect(warnings([0x1F, 0x8B, 8, 0, 10, 1]) == [.compressed(.gzip)])
-        #expect(warnings([0x28, 0xB5, 0x2F, 0xFD, 10, 1]) == [.compressed(.zstd)])
+        #expect(warnings([0x1F, 0x8B, 8, 0, 10, 1]) == [.foreign(.compressed(.gzip))])
+        #expect(warnings([0x28, 0xB5, 0x2F, 0xFD, 10, 1]) == [.foreign(.compressed(.zstd))])
         #expect(warnings([0x1F, 0x8B, 8, 0, 10, 1], .shards(1)) == [])
         let csv = "\u{FEFF}\"id\",note\n1,\"a\n\"\"b\"\n".utf8
         #expect(warnings(csv) == [.multilineCSV(at: 15)])

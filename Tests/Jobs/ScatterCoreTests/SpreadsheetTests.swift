@@ -34,7 +34,7 @@ import Testing
         #expect(complaint(bytes, isHeaderAssumed: false)?.contains("iconv -f UTF-16") == true)
         var sharder = Sharder(.lines(1))
         sharder.feed(bytes) { _ in }
-        #expect(sharder.warnings == [.utf16])
+        #expect(sharder.warnings == [.foreign(.encoding("UTF-16"))])
     }
 
     @Test func barsSeparateFields() {

@@ -47,6 +47,7 @@ struct AdapterFileTests {
     @Test(
         arguments: [
             ([0xFF, 0xFE, 0x61, 0, 10, 0], "UTF-16"), ([0x50, 0x4B, 3, 4, 10], "workbook"),
+            ([0xD6, 0, 0x6C, 0, 10, 0], "UTF-16LE"), ([0x28, 0xB5, 0x2F, 0xFD, 10], "compressed with zstd"),
             ([0x61, 10, 0xE9, 10], "--encoding"),
             (Array("Report\na;b\n1;2\n"), "--skip-lines"), (Array("Report,,\na,b,c\n"), "--skip-lines"),
             (Array("a,b;c\n1,2;3\n"), "--delimiter"), (Array("a,a\n1,2\n"), "named a_2"),

@@ -35,7 +35,7 @@ public enum Compression: String, Hashable, Sendable, CaseIterable {
 }
 
 /// The values that each of the first bytes of a format can have.
-struct FileSignature: Sendable {
+private struct FileSignature: Sendable {
     private var bytes: [ClosedRange<UInt8>]
 
     init(_ exact: [UInt8]) { bytes = exact.map { $0...$0 } }
@@ -46,10 +46,10 @@ struct FileSignature: Sendable {
     static func any(_ count: Int) -> FileSignature { FileSignature(ranges: Array(repeating: 0...255, count: count)) }
     static func + (a: FileSignature, b: FileSignature) -> FileSignature { FileSignature(ranges: a.bytes + b.bytes) }
 
-    /// Matches four ASCII characters in an encoding with `width` bytes per character. In each character, the byte at
-    /// index `place` holds the ASCII code and the other bytes are zero.
-    fileprivate static func wideText(width: Int, place: Int) -> FileSignature {
-        FileSignature(ranges: (0..<4 * width).map { $0 % width == place ? 9...126 : 0...0 })
+    /// Matches `count` Latin-1 characters in an encoding with `width` bytes per character. In each character, the byte
+    /// at index `place` holds the code and the other bytes are zero.
+    static func wideText(_ count: Int, width: Int, place: Int) -> FileSignature {
+        FileSignature(ranges: (0..<count * width).map { $0 % width == place ? 9...255 : 0...0 })
     }
 
     func matches(_ data: some Collection<UInt8>) -> Bool { data.count >= bytes.count && agrees(with: data) }
@@ -57,41 +57,70 @@ struct FileSignature: Sendable {
     private func agrees(with data: some Collection<UInt8>) -> Bool { zip(bytes, data).allSatisfy { $0.contains($1) } }
 }
 
-extension InputWarning {
-    /// The reason why input with these first bytes cannot be split into records; nil if it can be split.
-    init?(beginning: [UInt8], records: RecordFormat.Records) {
+/// A kind of file that cannot be read as lines of UTF-8 or Latin-1.
+public enum ForeignFormat: Hashable, Sendable {
+    case compressed(Compression)
+    /// An archive or another format that has no lines.
+    case binary(String, remedy: String)
+    /// Text in an encoding in which a line break has several bytes. The string is the encoding's name for `iconv`.
+    case encoding(String)
+
+    /// The format of a file with these first bytes; nil if it may be text.
+    /// - Parameter wideCharacters: how many characters it takes to recognise UTF-16 and UTF-32 without a byte order
+    ///   mark. With nil they are not recognised.
+    public init?(beginning: ArraySlice<UInt8>, wideCharacters: Int? = 2) {
         if let format = Compression(beginning: beginning) {
             self = .compressed(format)
             return
         }
-        // NUL-terminated items of one letter look like UTF-16, so such input is not tested for encodings without a byte
-        // order mark.
-        let known: [(FileSignature, InputWarning)] =
-            InputWarning.binaryFormats + InputWarning.byteOrderMarks
-            + (records == .nulTerminated ? [] : InputWarning.unmarkedEncodings)
+        let known: [(FileSignature, ForeignFormat)] =
+            ForeignFormat.binaryFormats + ForeignFormat.byteOrderMarks
+            + (wideCharacters.map(ForeignFormat.unmarkedEncodings) ?? [])
         guard let found = known.first(where: { $0.0.matches(beginning) }) else { return nil }
         self = found.1
     }
 
-    private static let byteOrderMarks: [(FileSignature, InputWarning)] = [
+    /// What the file is, to follow the word "is".
+    public var name: String {
+        switch self {
+        case .compressed(let format): "compressed with \(format.rawValue)"
+        case .binary(let name, _), .encoding(let name): name
+        }
+    }
+
+    /// How the user gets text out of the file.
+    public var remedy: String {
+        switch self {
+        case .compressed(let format): "decompress it with \(format.rawValue) -dc"
+        case .binary(_, let remedy): remedy
+        case .encoding(let name): "convert it with: iconv -f \(name) -t UTF-8"
+        }
+    }
+
+    private static let byteOrderMarks: [(FileSignature, ForeignFormat)] = [
         (FileSignature([0xFF, 0xFE, 0, 0]), .encoding("UTF-32")),
         (FileSignature([0, 0, 0xFE, 0xFF]), .encoding("UTF-32")),
-        (FileSignature([0xFF, 0xFE]), .utf16), (FileSignature([0xFE, 0xFF]), .utf16),
+        (FileSignature([0xFF, 0xFE]), .encoding("UTF-16")), (FileSignature([0xFE, 0xFF]), .encoding("UTF-16")),
     ]
 
-    private static let unmarkedEncodings: [(FileSignature, InputWarning)] = [
-        (.wideText(width: 2, place: 0), .encoding("UTF-16LE")), (.wideText(width: 2, place: 1), .encoding("UTF-16BE")),
-        (.wideText(width: 4, place: 0), .encoding("UTF-32LE")), (.wideText(width: 4, place: 3), .encoding("UTF-32BE")),
-    ]
+    private static func unmarkedEncodings(characters: Int) -> [(FileSignature, ForeignFormat)] {
+        [
+            (.wideText(characters, width: 2, place: 0), .encoding("UTF-16LE")),
+            (.wideText(characters, width: 2, place: 1), .encoding("UTF-16BE")),
+            (.wideText(characters, width: 4, place: 0), .encoding("UTF-32LE")),
+            (.wideText(characters, width: 4, place: 3), .encoding("UTF-32BE")),
+        ]
+    }
 
-    private static let binaryFormats: [(FileSignature, InputWarning)] = {
-        var formats: [(FileSignature, InputWarning)] = []
+    private static let binaryFormats: [(FileSignature, ForeignFormat)] = {
+        var formats: [(FileSignature, ForeignFormat)] = []
         func add(_ name: String, _ remedy: String, _ signatures: FileSignature...) {
             formats += signatures.map { ($0, .binary(name, remedy: remedy)) }
         }
         let export = "export it as CSV"
         add(
-            "a zip archive", "unpack it with unzip -p, or save a spreadsheet as CSV", .text("PK\u{3}\u{4}"),
+            "a zip archive or a workbook", "unpack it with unzip -p, or save a spreadsheet as CSV",
+            .text("PK\u{3}\u{4}"),
             .text("PK\u{5}\u{6}"), .text("PK\u{7}\u{8}"))
         add("a tar archive", "unpack it with tar -xOf", .any(257) + .text("ustar\0"), .any(257) + .text("ustar  \0"))
         add("a 7z archive", "unpack it with 7z x -so", FileSignature([0x37, 0x7A, 0xBC, 0xAF, 0x27, 0x1C]))
