@@ -1,6 +1,5 @@
 // Decompresses a stream that arrives in pieces of any size, and refuses one that is damaged or truncated.
 import Model
-import ScatterCore
 import Wire
 
 /// Make calls on any thread, one at a time.

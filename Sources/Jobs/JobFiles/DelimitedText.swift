@@ -10,16 +10,12 @@ struct DelimitedText {
         var cells: [String]
     }
 
-    /// The delimiters that can be detected. In a tie the earlier one wins, because a column name is more likely to
-    /// contain a comma than a tab.
-    private static let delimiters: [UInt8] = Array("\t;,|".utf8)
     /// `rowBytes` is the maximum size of a row, which the caller checks. The parser itself gives up at `longestRow`, so
     /// that an endless row cannot use up memory. Each cell's size includes its delimiter.
     static let rowBytes: Int = 100 << 10
     private static let longestRow: Int = 2 * rowBytes
     /// How many rows are examined to decide whether a first line without a delimiter is a title.
     private static let rowsBelowTitle: Int = 20
-    private static let quote = UInt8(ascii: "\"")
     private static let space = UInt8(ascii: " ")
 
     private let name: String
@@ -85,31 +81,30 @@ struct DelimitedText {
 
     /// Chooses the most frequent delimiter in the first line that contains any text.
     private mutating func detectDelimiter() throws(CoterieError) {
-        var (header, isQuoted, hasText): ([UInt8], Bool, Bool) = ([], false, false)
-        for byte in bytes[at...] {
-            if byte == DelimitedText.quote { isQuoted.toggle() }
-            if !isQuoted, byte == 10 || byte == 13 {
-                if hasText { break }
-                header = []
-                continue
+        // How often each byte follows a cell, and how often a space follows that byte.
+        var counts: [UInt8: (all: Int, spaced: Int)] = [:]
+        var (start, hasText): (Int, Bool) = (at, false)
+        while !hasText, start < bytes.endIndex {
+            counts = [:]
+            let stop: Int = CSVCell.splitAtAnyDelimiter(bytes, from: start) { value, end in
+                hasText = hasText || value.contains { !" \"".utf8.contains($0) && !CSVCell.delimiters.contains($0) }
+                guard !isLineEnd(at: end) else { return }
+                counts[bytes[end], default: (0, 0)].all += 1
+                if bytes[(end + 1)...].first == DelimitedText.space { counts[bytes[end]]?.spaced += 1 }
             }
-            if !isQuoted, header.count < DelimitedText.longestRow { header.append(byte) }
-            let isLayout: Bool = [DelimitedText.space, DelimitedText.quote].contains(byte)
-            hasText = hasText || !isLayout && !DelimitedText.delimiters.contains(byte)
+            start = stop + 1
         }
-        let counts: [Int] = DelimitedText.delimiters.map { candidate in header.count { $0 == candidate } }
-        guard let most = counts.max(), most > 0, let best = counts.firstIndex(of: most) else {
-            return try refuseTitle()
-        }
-        delimiter = DelimitedText.delimiters[best]
-        skipsSpaces = zip(header, header.dropFirst()).count { $0 == delimiter && $1 == DelimitedText.space } == most
+        guard let best = CSVCell.delimiters.max(by: { counts[$0]?.all ?? 0 < counts[$1]?.all ?? 0 }),
+            let count = counts[best]
+        else { return try refuseTitle() }
+        (delimiter, skipsSpaces) = (best, count.spaced == count.all)
     }
 
     /// Called if the first line has no delimiter. Throws if that line seems to be a title, because the lines below it
     /// form a table with its own column names. Otherwise the line names the only column. A table with commas needs no
     /// check here: the comma is the default delimiter, so its rows are later refused for having too many cells.
     private func refuseTitle() throws(CoterieError) {
-        for candidate in DelimitedText.delimiters where candidate != delimiter {
+        for candidate in CSVCell.delimiters where candidate != delimiter {
             var trial: DelimitedText = self
             trial.delimiter = candidate
             guard let title = try? trial.next(), let names = try? trial.next(), names.cells.count > 1,
@@ -161,14 +156,15 @@ struct DelimitedText {
 
     private mutating func cell() throws(CoterieError) -> String {
         if skipsSpaces { skipSpaces() }
-        let start: Int = at
-        let content: [UInt8]
-        if at < bytes.endIndex, bytes[at] == DelimitedText.quote {
-            content = try quotedCell()
-        } else {
-            while !isAtCellEnd { at += 1 }
-            content = Array(bytes[start..<at].prefix(room))
-        }
+        let cell = CSVCell(in: bytes, at: at) { $0 == delimiter }
+        let remedy: String = "put the cell in quotes, and write each quote within it twice"
+        guard !cell.isUnclosed else { throw error("a quote is not closed", line: line, hint: remedy) }
+        let breaks: Int = (at..<cell.end).count { bytes[$0] == 13 || bytes[$0] == 10 && bytes[$0 - 1] != 13 }
+        at = cell.end
+        skipSpaces()
+        guard isAtCellEnd else { throw error("text follows the closing quote of a cell", line: line, hint: remedy) }
+        line += breaks
+        let content: ArraySlice<UInt8> = cell.value(in: bytes)
         room -= content.count + 1
         guard room >= 0 else { throw longRow(at: rowLine) }
         guard let text = String(validating: content, as: UTF8.self) else {
@@ -178,24 +174,5 @@ struct DelimitedText {
                 hint: "save the sheet as CSV in UTF-8, or convert it, as with: iconv -f WINDOWS-1252 -t UTF-8")
         }
         return text
-    }
-
-    private mutating func quotedCell() throws(CoterieError) -> [UInt8] {
-        let first: Int = line
-        let remedy: String = "put the cell in quotes, and write each quote within it twice"
-        var content: [UInt8] = []
-        while true {
-            at += 1
-            guard at < bytes.endIndex else { throw error("a quote is not closed", line: first, hint: remedy) }
-            if bytes[at] == DelimitedText.quote {
-                at += 1
-                guard at < bytes.endIndex, bytes[at] == DelimitedText.quote else { break }
-            }
-            if bytes[at] == 13 || bytes[at] == 10 && bytes[at - 1] != 13 { line += 1 }
-            if content.count < room { content.append(bytes[at]) }
-        }
-        skipSpaces()
-        guard isAtCellEnd else { throw error("text follows the closing quote of a cell", line: first, hint: remedy) }
-        return content
     }
 }

@@ -2,7 +2,6 @@
 import EventLoop
 import Glibc
 import Model
-import ScatterCore
 import Wire
 
 /// Calls block. Make them on any thread, one at a time.

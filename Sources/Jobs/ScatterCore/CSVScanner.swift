@@ -1,11 +1,7 @@
 // Finds the ends of CSV rows in a stream, by the rules of Python's `csv` module.
+import Wire
 
 struct CSVScanner: Sendable {
-    private static let quote = UInt8(ascii: "\"")
-    /// The delimiters that can be detected. In a tie the earlier one wins, because a column name is more likely to
-    /// contain a comma than a tab.
-    static let candidates: [UInt8] = [9, UInt8(ascii: ";"), UInt8(ascii: ","), UInt8(ascii: "|")]
-
     private var delimiter: UInt8?
     /// How many more rows are searched for the delimiter. `counts` holds how often each candidate has occurred outside
     /// quotes.
@@ -46,7 +42,7 @@ struct CSVScanner: Sendable {
                 return endRow()
             }
             if isQuoted {
-                guard let found = bytes.find(CSVScanner.quote, 10, 10, from: offset) else { break }
+                guard let found = bytes.find(CSVCell.quote, 10, 10, from: offset) else { break }
                 offset = found + 1
                 if bytes[found] == 10 {
                     fieldHasBreak = true
@@ -57,8 +53,8 @@ struct CSVScanner: Sendable {
                 }
                 continue
             }
-            if hasJustClosed, bytes[offset] != CSVScanner.quote { endQuotedField(before: bytes[offset]) }
-            let found: Int = bytes.find(CSVScanner.quote, 10, 13, from: offset) ?? bytes.count
+            if hasJustClosed, bytes[offset] != CSVCell.quote { endQuotedField(before: bytes[offset]) }
+            let found: Int = bytes.find(CSVCell.quote, 10, 13, from: offset) ?? bytes.count
             if found > offset { quoteOpens = isDelimiter(bytes[found - 1]) }
             if delimiter == nil { count(bytes[offset..<found]) }
             guard found < bytes.count else { break }
@@ -77,11 +73,11 @@ struct CSVScanner: Sendable {
     }
 
     private func isDelimiter(_ byte: UInt8) -> Bool {
-        if let delimiter { byte == delimiter } else { CSVScanner.candidates.contains(byte) }
+        if let delimiter { byte == delimiter } else { CSVCell.delimiters.contains(byte) }
     }
 
     private mutating func count(_ bytes: Slice<UnsafeRawBufferPointer>) {
-        for (index, candidate) in CSVScanner.candidates.enumerated() {
+        for (index, candidate) in CSVCell.delimiters.enumerated() {
             counts[index] += bytes.count { $0 == candidate }
         }
     }
@@ -99,7 +95,7 @@ struct CSVScanner: Sendable {
         rowsToDetect -= 1
         if rowsToDetect == 0 {
             let best: Int? = hasSeenDelimiter ? counts.firstIndex(of: counts.max() ?? 0) : nil
-            delimiter = best.map { CSVScanner.candidates[$0] } ?? UInt8(ascii: ",")
+            delimiter = best.map { CSVCell.delimiters[$0] } ?? UInt8(ascii: ",")
         }
         return true
     }

@@ -53,12 +53,11 @@ extension RecordFormat {
         while rows.count < rowsToCheck, case let start = offset,
             bytes.withUnsafeBytes({ scanner.nextRow(in: $0, base: 0, offset: &offset) })
         {
-            var isQuoted = false
-            let cells: [ArraySlice<UInt8>] = bytes[start..<offset].split(omittingEmptySubsequences: false) { byte in
-                if byte == UInt8(ascii: "\"") { isQuoted.toggle() }
-                return !isQuoted && CSVScanner.candidates.contains(byte)
+            var cells: [ArraySlice<UInt8>] = []
+            _ = CSVCell.splitAtAnyDelimiter(Array(bytes[start..<offset]), from: 0) { cell, _ in
+                cells.append(cell.filter { !" \"\r\n".utf8.contains($0) }[...])
             }
-            rows.append(cells.map { cell in cell.filter { !" \"\r\n".utf8.contains($0) }[...] })
+            rows.append(cells)
         }
         return rows
     }

@@ -1,4 +1,5 @@
 // Delimiter-separated values: RFC 4180, with the delimiters and line endings that spreadsheets use. No I/O.
+import Wire
 
 enum CSV {
     enum Row: Equatable {
@@ -8,7 +9,6 @@ enum CSV {
     }
 
     static let comma = UInt8(ascii: ",")
-    private static let quote = UInt8(ascii: "\"")
     /// The most fields in a row. Without a limit, one row could fill the memory with small strings.
     static let fieldLimit = 10_000
 
@@ -22,30 +22,13 @@ enum CSV {
             Lines.end(bytes, from: at, isLast: isLast).map { .bad(why, end: $0.next) } ?? .more
         }
         while true {
-            let value: ArraySlice<UInt8>
-            if at < bytes.count, bytes[at] == quote {
-                var unquoted: [UInt8] = []
-                at += 1
-                while true {
-                    guard at < bytes.count else { return isLast ? .bad("a quote without its end", end: at) : .more }
-                    let byte = bytes[at]
-                    at += 1
-                    if byte == quote {
-                        guard at < bytes.count, bytes[at] == quote else { break }
-                        at += 1
-                    }
-                    unquoted.append(byte)
-                }
-                if at < bytes.count, bytes[at] != delimiter, !Lines.isEnding(bytes[at]) {
-                    return bad("text after a closing quote")
-                }
-                value = unquoted[...]
-            } else {
-                let first = at
-                while at < bytes.count, bytes[at] != delimiter, !Lines.isEnding(bytes[at]) { at += 1 }
-                value = bytes[first..<at]
+            let cell = CSVCell(in: bytes, at: at) { $0 == delimiter }
+            at = cell.end
+            if cell.isUnclosed { return isLast ? .bad("a quote without its end", end: at) : .more }
+            if at < bytes.count, bytes[at] != delimiter, !Lines.isEnding(bytes[at]) {
+                return bad("text after a closing quote")
             }
-            values.append(String(decoding: encoding.utf8(value), as: UTF8.self))
+            values.append(String(decoding: encoding.utf8(cell.value(in: bytes)), as: UTF8.self))
             guard at < bytes.count, bytes[at] == delimiter else {
                 return Lines.end(bytes, from: at, isLast: isLast).map { .record(values, end: $0.next) } ?? .more
             }
@@ -60,18 +43,18 @@ enum CSV {
             if i > 0 { out.append(delimiter) }
             // Readers skip an empty line, so a single empty value needs quotes too.
             guard
-                value.utf8.contains(where: { $0 == quote || $0 == delimiter || Lines.isEnding($0) })
+                value.utf8.contains(where: { $0 == CSVCell.quote || $0 == delimiter || Lines.isEnding($0) })
                     || (value.isEmpty && values.count == 1)
             else {
                 out.append(contentsOf: value.utf8)
                 continue
             }
-            out.append(quote)
+            out.append(CSVCell.quote)
             for byte in value.utf8 {
-                if byte == quote { out.append(quote) }
+                if byte == CSVCell.quote { out.append(CSVCell.quote) }
                 out.append(byte)
             }
-            out.append(quote)
+            out.append(CSVCell.quote)
         }
         out.append(10)
     }
