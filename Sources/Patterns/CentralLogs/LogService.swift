@@ -9,8 +9,7 @@ public enum LogService {
     public static let write = "@logs"
     /// The name of the service through which other nodes store segments and send queries.
     public static let peer = "@log-replicas"
-    /// The parameters of a stream to the log store. A stream carries one request at a time, because clients of 0.1.0
-    /// pair answers with requests by their order.
+    /// The parameters of a stream to the log store, which carries one request at a time.
     public static let streams = StoreProtocol(
         name: "log store", frameBytes: LogSegment.largestBytes + 4_096, concurrency: 1)
     /// The timeout of one request. It is below a client's default timeout, so that a query can still name the node that

@@ -206,8 +206,7 @@ public final class LogStore: ReplicaStore {
                 page.merge(other, query)
                 marks[peer.id] = other.mark
             } catch {
-                // A node of an older release does not know the service, and has no logs.
-                if (error as? CoterieError)?.code != .badInput { missing.append(peer.name) }
+                missing.append(peer.name)
             }
         }
         page.finish(query)

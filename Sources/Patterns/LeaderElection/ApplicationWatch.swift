@@ -62,8 +62,6 @@ final class ApplicationWatch {
                 if document["containers"]?.arrayValue?.contains(where: { $0["updating"] == true }) == true {
                     interval = min(interval, ApplicationWatch.updateInterval)
                 }
-            // Nodes of earlier releases do not know the query.
-            case .failure(let error) where error.code == .notAllowed || error.code == .badInput: return
             case .failure: break
             }
             timer.start(after: interval) { [weak self] in self?.ask() }

@@ -37,10 +37,6 @@ public final class ClusterAccess: LeaseService, QueueService {
         }
     }
 
-    public func featureLevel(done: @escaping (Result<Int, CoterieError>) -> Void) {
-        client.query(.version) { done($0.map { Int($0["usableFeatureLevel"]?.intValue ?? 0) }) }
-    }
-
     public func waitingJobs(in tube: String, done: @escaping (Result<Int, CoterieError>) -> Void) {
         client.query(.queue(tube)) { result in
             if case .failure(let error) = result, error.code == .notFound { return done(.success(0)) }

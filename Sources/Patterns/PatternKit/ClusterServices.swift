@@ -14,8 +14,6 @@ public protocol LeaseService: AnyObject {
 public protocol QueueService: AnyObject {
     /// `wait`: how long a reserve may wait for a job.
     func queue(_ command: QueueCommand, wait: TimeSpan?, done: @escaping (Result<QueueResult, CoterieError>) -> Void)
-    /// Asks for the cluster's feature level, which determines the commands that may be used.
-    func featureLevel(done: @escaping (Result<Int, CoterieError>) -> Void)
     /// How many jobs of the tube are ready or delayed.
     func waitingJobs(in tube: String, done: @escaping (Result<Int, CoterieError>) -> Void)
 }

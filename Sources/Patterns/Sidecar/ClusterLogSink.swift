@@ -47,9 +47,8 @@ final class ClusterLogSink: LogSink {
                 failure = nil
                 return
             } catch {
-                let why: String = error.code == .badInput ? "this node may run an older release (\(error))" : "\(error)"
-                if !isDown, !isClosed { report("sidecar: coterie: is down: \(why); reading waits for it") }
-                (isDown, failure) = (true, why)
+                if !isDown, !isClosed { report("sidecar: coterie: is down: \(error); reading waits for it") }
+                (isDown, failure) = (true, "\(error)")
                 await loop.sleep(.milliseconds(500))
             }
         }

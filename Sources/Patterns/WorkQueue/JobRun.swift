@@ -148,7 +148,7 @@ final class JobRun {
         func failure(_ reason: String, cause: Cause = .other) -> JobFailure {
             var failure = JobFailure(
                 exitCode: UInt8(clamping: exit.code), reason: reason, standardError: exit.standardError)
-            if worker.sendsCauses { failure.recordedCause = cause }
+            failure.recordedCause = cause
             return failure
         }
         if isOverTime, let limit = worker.options.timeLimit {
@@ -157,11 +157,10 @@ final class JobRun {
         let ending = "the command ended with \(exit.code)"
         switch exit.abnormalEnd {
         case nil where exit.code == 0:
-            let hasResult = worker.hasLevel2 && !exit.result.isEmpty
             tell(
-                hasResult
-                    ? .complete(id: job.id, lease: job.lease, result: exit.result)
-                    : .delete(id: job.id, lease: job.lease), .delete)
+                exit.result.isEmpty
+                    ? .delete(id: job.id, lease: job.lease)
+                    : .complete(id: job.id, lease: job.lease, result: exit.result), .delete)
         case _ where isEnded, .untouched: return giveBack()
         case nil where exit.code == 126 || exit.code == 127: return couldNotStart(failure(ending), isCertain: false)
         case .misconfigured(let reason): return couldNotStart(failure(reason), isCertain: true)
@@ -195,26 +194,15 @@ final class JobRun {
 
     // MARK: - The outcome
 
-    /// Returns the item to the queue without recording a failure. A cluster below feature level 2 lacks the command for
-    /// that, so the item is released instead, which counts as an attempt.
+    /// Returns the item to the queue without recording a failure.
     func giveBack(after delay: TimeSpan = .zero) {
-        let delay = UInt64(clamping: delay.milliseconds)
-        tell(
-            worker.hasLevel2
-                ? .giveBack(id: job.id, lease: job.lease, delayMilliseconds: delay)
-                : .release(id: job.id, lease: job.lease, priority: job.priority, delayMilliseconds: delay), .release)
+        tell(.giveBack(id: job.id, lease: job.lease, delayMilliseconds: UInt64(clamping: delay.milliseconds)), .release)
     }
 
     private func fail(_ failure: JobFailure, _ verdict: WorkerOptions.Verdict) {
         worker.report("worker: item \(job.id): \(failure.reason): \(verdict)")
         let delay = verdict == .bury ? nil : UInt64(clamping: worker.options.delay(reserves: job.reserves).milliseconds)
-        if worker.hasLevel2 {
-            tell(.fail(id: job.id, lease: job.lease, failure, delayMilliseconds: delay), verdict)
-        } else if let delay {
-            tell(.release(id: job.id, lease: job.lease, priority: job.priority, delayMilliseconds: delay), verdict)
-        } else {
-            tell(.bury(id: job.id, lease: job.lease, priority: job.priority), verdict)
-        }
+        tell(.fail(id: job.id, lease: job.lease, failure, delayMilliseconds: delay), verdict)
     }
 
     /// Reports the job's outcome to the queue. The worker reserves the next job at once, so that the outcome and the

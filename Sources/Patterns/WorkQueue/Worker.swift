@@ -16,8 +16,6 @@ public final class Worker: SuppliedContainer, ProgressSource {
     /// After the grace period, the worker gets this much time to end its commands and report their outcomes. Without
     /// this limit, a worker whose cluster is gone would never stop.
     private static let lastReportTime = TimeSpan.seconds(5)
-    /// How often a worker asks again whether the cluster has reached feature level 2.
-    private static let levelInterval = TimeSpan.seconds(30)
 
     let loop: EventLoop
     let options: WorkerOptions
@@ -42,11 +40,6 @@ public final class Worker: SuppliedContainer, ProgressSource {
     private var startFailure: String = ""
     /// Runs while the worker takes no items because its command cannot start.
     private let pauseTimer: LoopTimer
-    /// Whether the cluster has reached feature level 2. From that level on, it stores failures and results, and takes
-    /// items back without counting an attempt.
-    private(set) var hasLevel2 = false
-    private(set) var sendsCauses: Bool = false
-    private var nextLevelCheck = MonotonicTime.zero
     private var outage = Outage()
     private(set) var isStopping = false
     private var isEnding = false
@@ -145,7 +138,6 @@ public final class Worker: SuppliedContainer, ProgressSource {
     private func reserve() {
         guard !isAsking, !isStopping, case let free = freePlaces, free > 0 else { return }
         isAsking = true
-        guard hasLevel2 || loop.now < nextLevelCheck else { return checkLevel() }
         if options.hasStrictOrder, options.tubes.count > 1 { return reserve(inOrderFrom: 0) }
         reserveFromAll(count: free)
     }
@@ -176,21 +168,6 @@ public final class Worker: SuppliedContainer, ProgressSource {
             guard let self else { return }
             isAsking = false
             reserved(result, asked: asked)
-        }
-    }
-
-    private func checkLevel() {
-        service.featureLevel { [weak self] result in
-            guard let self else { return }
-            isAsking = false
-            switch result {
-            case .success(let level):
-                hasLevel2 = level >= FeatureLevel.queueOutcomes
-                sendsCauses = level >= FeatureLevel.causes
-                nextLevelCheck = loop.now + Worker.levelInterval
-                reserve()
-            case .failure(let error): failed(error)
-            }
         }
     }
 

@@ -144,8 +144,7 @@ package struct WorkerCommand: UserProgramCommand {
         let options = try flags.options(tube: tube, command: command)
         try SuppliedRun.run { client, loop in
             var options = options
-            // The working directory is passed in an environment variable instead of an option, because the workers of
-            // older releases would refuse an unknown option.
+            // The WorkQueue pattern names the working directory in this variable.
             options.directory = options.directory ?? environmentVariable("COTERIE_WORKDIR")
             return SuppliedRun(Worker(loop: loop, options: options, service: ClusterAccess(client)))
         }

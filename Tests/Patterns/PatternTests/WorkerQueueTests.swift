@@ -1,4 +1,4 @@
-// The worker against the real queue machine at feature level 2, with real commands.
+// The worker against the real queue machine, with real commands.
 import EventLoop
 import Glibc
 import Model
@@ -35,10 +35,6 @@ struct WorkerQueueTests {
         ) {
             let result = apply(command)
             loop.beforeWaiting { done(.success(result)) }
-        }
-
-        func featureLevel(done: @escaping (Result<Int, CoterieError>) -> Void) {
-            loop.beforeWaiting { done(.success(2)) }
         }
 
         func waitingJobs(in tube: String, done: @escaping (Result<Int, CoterieError>) -> Void) {

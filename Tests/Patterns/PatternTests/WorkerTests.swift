@@ -26,10 +26,6 @@ struct WorkerTests {
 
         init(_ loop: EventLoop) { self.loop = loop }
 
-        func featureLevel(done: @escaping (Result<Int, CoterieError>) -> Void) {
-            loop.beforeWaiting { done(.success(1)) }
-        }
-
         func waitingJobs(in tube: String, done: @escaping (Result<Int, CoterieError>) -> Void) {
             loop.beforeWaiting { [count = ready.count] in done(.success(count)) }
         }
@@ -75,10 +71,8 @@ struct WorkerTests {
                 mostReserved = max(mostReserved, reserved.count)
                 loop.beforeWaiting { done(.success(.reserved(jobs))) }
             case .delete(let id, let lease): end(id, lease ?? 0, "delete")
-            case .bury(let id, let lease, _): end(id, lease, "bury")
-            case .release(let id, let lease, let priority, let delay):
-                #expect(priority == 5)
-                end(id, lease, "release after \(delay)")
+            case .fail(let id, let lease, _, let delay): end(id, lease, delay.map { "release after \($0)" } ?? "bury")
+            case .giveBack(let id, let lease, let delay): end(id, lease, "give back after \(delay)")
             case .touch:
                 touches += 1
                 let answer = losesLeases ? QueueResult.leaseExpired : .done
@@ -212,7 +206,7 @@ struct WorkerTests {
         #expect(test.run { test.loop.now > expiry && test.said.contains { $0.contains("item 1: cannot release") } })
         queue.failures = 0
         mkdir(out.path + "/end", 0o700)
-        #expect(test.run { queue.told.sorted() == ["delete 2", "release after 0 1"] }, "\(queue.told)")
+        #expect(test.run { queue.told.sorted() == ["delete 2", "give back after 0 1"] }, "\(queue.told)")
         stop(test, worker)
     }
 
@@ -228,7 +222,7 @@ struct WorkerTests {
         #expect(test.run { scratch.names().count == 2 })
         queue.put(3, "true")
         stop(test, worker)
-        #expect(queue.told == ["delete 1", "release after 0 2"])
+        #expect(queue.told == ["delete 1", "give back after 0 2"])
     }
 
     @Test func stoppingEndsAlthoughTheQueueConfirmsNothing() throws {

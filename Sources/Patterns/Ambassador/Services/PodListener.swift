@@ -26,7 +26,7 @@ final class PodListener {
 
     /// The number of sockets that are requested in advance, so that a connection to the pod need not wait for one.
     private static let stock = 4
-    /// The byte that asks `maker` for a dual-stack socket. Pods of older releases answer with an IPv4 socket.
+    /// The byte that asks `maker` for a dual-stack socket.
     private static let socketRequest: UInt8 = 1
     private static let loopbackIndex: Int32 = 1
 
