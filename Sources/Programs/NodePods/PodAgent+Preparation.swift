@@ -45,7 +45,7 @@ extension PodAgent {
         if volumes.isAttaching(for: pod) {
             return .waiting(
                 reason: "AttachingVolume",
-                message: "its node re-attaches a volume, which needs feature level \(FeatureLevel.volumeReports)")
+                message: "its node re-attaches a volume")
         }
         // The node can be at its pod limit although the cluster has assigned this pod, because deleted pods may still
         // be terminating.

@@ -161,6 +161,10 @@ package final class PodAgent {
             input(.adopted(key, pod, holders(of: PodRecord(spec: pod.spec, uid: key.uid, generation: key.generation))))
             if runtime?.isCleared(key: key.text) == true { gone(key.text) }
         }
+        for key in runtime?.outdatedKeys ?? [] {
+            let name: String = RunKey(text: key)?.name ?? key
+            onLog?(.warning, "the pod \(name) is restarted, because its coterie-init is too old to be taken over")
+        }
         let count: Int = found.count
         listeners.begin()
         if count > 0 { onLog?(.info, "took over \(count) pod\(count == 1 ? "" : "s") of the agent before") }

@@ -48,11 +48,8 @@ final class PodReporter {
             findings[key, default: Findings()].losingSidecar = container
             return true
         }
-        // In release 0.3.0, the roots and leaves of standing services (long-running ScatterGathers) report their
-        // failures as `cannotShip`, a kind that is meant for log sidecars. Show those reports as `failed`.
-        let isOldStanding: Bool = kind == .cannotShip && record?.spec.labels[StandingLabels.role] == container
         findings[key, default: Findings()].notices.reported.note(
-            isOldStanding ? .failed : kind, of: container, text: text, now: wallClockMilliseconds())
+            kind, of: container, text: text, now: wallClockMilliseconds())
         return updateNotices(key, record)
     }
 
