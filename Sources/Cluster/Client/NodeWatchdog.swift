@@ -1,6 +1,6 @@
 // Notices that the node at the other end of a connection is frozen. Unanswered requests prove nothing, because they may
-// wait for a job or for the disk. So after a quiet spell the client sends a ping: a query that nodes of every release
-// answer at once, without a leader and whatever the client's permissions.
+// wait for a job or for the disk. So after a quiet spell the client sends a ping: a query that every node
+// answers at once, without a leader and whatever the client's permissions.
 import EventLoop
 import Model
 import Protocol

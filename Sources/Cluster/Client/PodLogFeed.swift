@@ -64,10 +64,11 @@ package final class PodLogFeed {
         changed.signal()
     }
 
-    /// Returns false if there is no stream, as during an upgrade. A watch then has the log, or the reason for its absence.
+    /// Returns false if there is no stream, as at a node's limit of them. A watch then has the log, or the reason for its
+    /// absence.
     private func openStream() async throws(CoterieError) -> Bool {
-        let level: Int64 = try await client.query(.version)["usableFeatureLevel"]?.intValue ?? 0
-        guard level >= FeatureLevel.logStreams else { return false }
+        // Reach the cluster first, because that may take longer than the dial's short timeout.
+        _ = try await client.query(.version)
         let failure: CoterieError? = await waitFor { done in
             client.dial("\(query.pod)/\(PodService.log.name)", timeout: min(client.timeout, .seconds(5))) { [self] in
                 do throws(CoterieError) { begin(try $0.get()) } catch { return done(error) }

@@ -104,16 +104,13 @@ extension ClusterAPI {
         case .scatterGather(let spec, let template):
             return try await applyScatterGather(spec, template: template, pods: pods, onWarning)
         case .pod:
-            var fitting: [PodSpec] = []
-            for pod in pods { fitting.append(try await fitted(pod, "Pod \(pod.name)", onWarning)) }
-            return try await client.schedule(.applyPods(fitting, owner: nil), key: key) == .unchanged
+            return try await client.schedule(.applyPods(pods, owner: nil), key: key) == .unchanged
                 ? .unchanged : .created
         case .config(let config): command = .applyConfig(config, seconds: unixSeconds())
         case .volumeClaim(let spec): command = .applyClaim(spec, seconds: unixSeconds())
         case .service(let spec): command = .applyService(spec, seconds: unixSeconds())
         case .workload(let kind, let name, let workload):
-            command = .workload(
-                .apply(try await definition(of: workload, WorkloadID(kind: kind, name: name), onWarning)))
+            command = .workload(.apply(definition(of: workload, WorkloadID(kind: kind, name: name))))
             hasSetQueues = try await prepareQueues(of: workload, "\(kind) \(name)")
         }
         switch try await client.schedule(command, key: key) {
@@ -125,13 +122,6 @@ extension ClusterAPI {
 
     /// Gives the tubes of a WorkQueue their `max-attempts` before its workers start. Returns whether that changed a tube.
     private func prepareQueues(of workload: Workload, _ subject: String) async throws(CoterieError) -> Bool {
-        if workload.tubes.count > 1,
-            try await client.query(.version)["usableFeatureLevel"]?.intValue ?? 0 < FeatureLevel.severalTubes
-        {
-            throw CoterieError(
-                .conflict, "\(subject): the workers of older releases cannot serve several queues",
-                hint: "apply it when the upgrade of the cluster is finished")
-        }
         guard let attempts = workload.maxAttempts else { return false }
         var hasChanged: Bool = false
         for tube in workload.tubes {
@@ -148,12 +138,9 @@ extension ClusterAPI {
     }
 
     /// Converts a manifest's workload to the definition that the cluster stores.
-    private func definition(of workload: Workload, _ id: WorkloadID, _ onWarning: (String) -> Void)
-        async throws(CoterieError) -> WorkloadDefinition
-    {
+    private func definition(of workload: Workload, _ id: WorkloadID) -> WorkloadDefinition {
         var definition = WorkloadDefinition(
-            id: id, replicas: workload.replicas,
-            template: try await fitted(workload.template, id.owner.text, onWarning), seconds: unixSeconds())
+            id: id, replicas: workload.replicas, template: workload.template, seconds: unixSeconds())
         definition.setsReplicas = workload.hasNumber
         definition.rules = workload.rules
         definition.maxSurge = RollLimit(text: workload.maxSurge) ?? definition.maxSurge
@@ -161,24 +148,9 @@ extension ClusterAPI {
         definition.scaling = workload.scaling
         definition.minReadySeconds = workload.minReadySeconds
         definition.progressDeadlineSeconds = workload.progressDeadlineSeconds
-        if definition.hasRolloutTimes,
-            try await client.query(.version)["usableFeatureLevel"]?.intValue ?? 0 < FeatureLevel.rolloutVerdicts
-        {
-            (definition.minReadySeconds, definition.progressDeadlineSeconds) = (0, nil)
-            onWarning(
-                "\(id.owner.text): minReadySeconds and progressDeadlineSeconds have no effect yet "
-                    + "(apply it again when the upgrade of the cluster is finished)")
-        }
         // Store the sources of `envFrom` and optional keys with the workload, so that its pods get keys that are added
-        // later. That needs feature level 2.
-        guard let sources = workload.variableSources else { return definition }
-        if try await client.query(.version)["usableFeatureLevel"]?.intValue ?? 0 >= FeatureLevel.currentConfigValues {
-            definition.template.variableSources = sources
-        } else {
-            onWarning(
-                "\(id.owner.text) will not get keys that are added to its ConfigMaps and Secrets later "
-                    + "(apply it again when the upgrade of the cluster is finished)")
-        }
+        // later.
+        if let sources = workload.variableSources { definition.template.variableSources = sources }
         return definition
     }
 }

@@ -69,7 +69,9 @@ public struct LockAPI {
         var token: UInt64? = given
         if token == nil { token = try await heldToken() }
         guard let token else { throw CoterieError(.notFound, "nobody holds the election \(name)") }
-        switch force ? try await send(.release(key: lease, token: token)) : try await revoke(token) {
+        switch force
+            ? try await send(.release(key: lease, token: token)) : try await send(.revoke(key: lease, token: token))
+        {
         case .lost where given != nil:
             throw CoterieError(.conflict, "the token \(token) does not hold the election \(name)")
         case .released, .lost: return true
@@ -88,17 +90,6 @@ public struct LockAPI {
     nonisolated(nonsending) private func heldToken() async throws(CoterieError) -> UInt64? {
         let election: JSONValue = try await client.query(.election(name))
         return election["holder"]?.isNull == false ? election["token"]?.intValue.map { UInt64(clamping: $0) } : nil
-    }
-
-    nonisolated(nonsending) private func revoke(_ token: UInt64) async throws(CoterieError) -> LeaseResult {
-        do { return try await send(.revoke(key: lease, token: token)) } catch {
-            // Below feature level 2, a new node refuses a revocation, and an old node cannot decode it.
-            guard error.code == .conflict || LegacyWording.isUnknownLeaseCommand(error) else { throw error }
-            throw CoterieError(
-                .conflict,
-                "waiting for the holder of \(name) to stop needs feature level \(FeatureLevel.leaseRevocation)",
-                hint: "finish the upgrade or stop the holder itself; \(LockAPI.forceHint)")
-        }
     }
 
     nonisolated(nonsending) private func send(

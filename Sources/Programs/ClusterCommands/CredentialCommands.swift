@@ -107,24 +107,21 @@ package struct CredentialCreate: ParsableCommand {
         let (key, text, seconds) = try await key(of: credential.id, client)
         var record = credential
         record.issuer = key.issuer
-        if let seconds {
-            (record.created, record.expires) = (seconds, seconds + (credential.expires - credential.created))
-        }
+        (record.created, record.expires) = (seconds, seconds + (credential.expires - credential.created))
         try await changeAccess(.create(record), client)
         return (key, text, record.expires)
     }
 
-    /// Returns the key that a credential with this id has, or would have, and the node's clock time if the answer
-    /// includes it.
+    /// Returns the key that a credential with this id has, or would have, and the node's clock time.
     package static func key(of id: CredentialID, _ client: ClusterClient) async throws -> (
-        key: CredentialKey, text: String, seconds: UInt64?
+        key: CredentialKey, text: String, seconds: UInt64
     ) {
         let answer = try await client.admin(["verb": "credential-key", "credential": .string(id.description)])
         let text = answer.string("key")
-        guard let key = CredentialKey(text: text) else {
-            throw CoterieError(.failed, "the node's answer is no key", hint: "is it of an earlier version?")
+        guard let key = CredentialKey(text: text), let seconds = answer["seconds"]?.unsignedValue else {
+            throw CoterieError(.failed, "the node's answer is no key")
         }
-        return (key, text, answer["seconds"]?.intValue.flatMap { UInt64(exactly: $0) })
+        return (key, text, seconds)
     }
 
     /// The extra entry for the credential's list of permissions that names the Unix account under which its jobs run.
@@ -245,7 +242,7 @@ struct CredentialRenew: ParsableCommand {
             // The list leaves out credentials that expired long ago.
             let id: CredentialID =
                 if let id = CredentialID(text: credential) { id } else { try await findCredential(credential, client) }
-            let now: UInt64 = try await CredentialCreate.key(of: id, client).seconds ?? UInt64(max(0, time(nil)))
+            let now: UInt64 = try await CredentialCreate.key(of: id, client).seconds
             try await changeAccess(.renew(id, until: now + lifetime), client)
             let end: String = LogTime.seconds(milliseconds: (now + lifetime) * 1_000)
             Invocation.show(["id": .string(id.description), "expires": .string(end)]) { _ in

@@ -33,10 +33,7 @@ final class Departure {
 
     var name: String { before.string("name") }
 
-    /// Nil if the cluster runs below feature level 4, where nodes cannot move their data to other nodes.
-    init?(of node: String, _ client: ClusterClient, _ loop: EventLoop) async throws(CoterieError) {
-        let version: JSONValue = try await client.query(.version)
-        guard version.int("usableFeatureLevel") >= FeatureLevel.nodeMarks else { return nil }
+    init(of node: String, _ client: ClusterClient, _ loop: EventLoop) async throws(CoterieError) {
         before = try await client.admin(["verb": "handover", "node": .string(node)])
         guard let id = NodeID(text: before.string("id")) else {
             throw CoterieError(.failed, "the answer names no node")

@@ -56,7 +56,7 @@ package struct KeyRotate: ParsableCommand {
             guard let bytes = Base64.decode(answer.string("replacement")),
                 let replacement = KeyRotate.decode(bytes)
             else {
-                throw CoterieError(.failed, "the node's answer is no key", hint: "is it of an earlier version?")
+                throw CoterieError(.failed, "the node's answer is no key")
             }
             try await changeAccess(.replaceKey(replacement), client)
             let old = credentials ? replacement.issuingKey : replacement.clusterKey

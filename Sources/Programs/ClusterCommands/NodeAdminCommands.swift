@@ -72,11 +72,14 @@ package struct LeaveCommand: ParsableCommand {
 private func remove(_ node: String, by order: JSONValue, force: Bool, _ client: ClusterClient, _ loop: EventLoop)
     async throws(CoterieError)
 {
-    func send() async throws(CoterieError) { _ = try await client.admin(order) }
-    guard let departure = try await Departure(of: node, client, loop) else { return try await send() }
+    let departure = try await Departure(of: node, client, loop)
     // `--prune` skips moving the data: it is only for a node that has stopped, and is refused otherwise. It is sent
     // once, because a repeat would not find the forgotten node.
-    guard order["prune"] != true else { return try await departure.remove(force: true, by: send) }
+    guard order["prune"] != true else {
+        return try await departure.remove(force: true) { () async throws(CoterieError) in
+            _ = try await client.admin(order)
+        }
+    }
     // A repeat must not hit another member of the same name.
     let byID: JSONValue = ["verb": "remove", "node": .string(departure.id.description), "force": .bool(force)]
     try await departure.remove(force: force) { () async throws(CoterieError) in
@@ -261,12 +264,7 @@ package struct DrainCommand: ParsableCommand {
                     "\(node) is cordoned and its pods move\n"
                 }
             }
-            guard let departure = try await Departure(of: id.description, client, loop) else {
-                throw CoterieError(
-                    .conflict, "drain --finish needs feature level \(FeatureLevel.nodeMarks)",
-                    hint: "upgrade all nodes first")
-            }
-            try await departure.finish()
+            try await Departure(of: id.description, client, loop).finish()
             Invocation.show(["draining": .string(node), "empty": true]) { _ in "\(node) is cordoned and empty\n" }
         }
     }

@@ -5,13 +5,10 @@ import Model
 import Wire
 
 enum ProblemText {
-    /// Fetches the list of problems. Returns null if the node has no such list, or does not answer.
-    nonisolated(nonsending) static func read(_ client: ClusterClient, status: JSONValue) async -> JSONValue {
-        // Use a short deadline if there is no leader: a node of an older release waits for a leader before it refuses
-        // the query.
-        let deadline: TimeSpan? = status["leader"]?.isNull == false ? nil : .seconds(1)
-        do { return try await client.query(.problems, deadline: deadline) } catch {
-            if error.code != .badInput, deadline == nil { writeError("coterie: no list of problems: \(error)") }
+    /// Fetches the list of problems. Returns null if the node does not give it.
+    nonisolated(nonsending) static func read(_ client: ClusterClient) async -> JSONValue {
+        do { return try await client.query(.problems) } catch {
+            writeError("coterie: no list of problems: \(error)")
             return .null
         }
     }

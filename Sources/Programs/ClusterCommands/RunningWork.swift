@@ -28,7 +28,7 @@ package struct RunningWork: Equatable, Sendable {
         hasCheckpoints = parts.contains(where: \.hasCheckpoints)
     }
 
-    /// Empty if the node does not answer, or is of an earlier release.
+    /// Empty if the node does not answer.
     package init(on node: NodeID, asking client: ClusterClient) async {
         let order: JSONValue = ["verb": "handover", "node": .string(node.description)]
         guard let answer = try? await client.admin(order, deadline: RunningWork.answerTimeout) else { return }

@@ -21,7 +21,7 @@ package struct StatusCommand: ParsableCommand {
         try Invocation.withClient { client in
             let status = try await client.query(.status)
             let isFenced: Bool = status["fenced"]?["reason"] != nil
-            let problems: JSONValue = isFenced ? .null : await ProblemText.read(client, status: status)
+            let problems: JSONValue = isFenced ? .null : await ProblemText.read(client)
             Invocation.show(status.adding("problems", problems), human: StatusCommand.text)
             if status["leader"]?.isNull == true, !isFenced, let record = try? HostsRecord.current() {
                 writeError("coterie: there is no leader (\(record.leaderAdvice))")
@@ -83,7 +83,7 @@ package struct StatusCommand: ParsableCommand {
         }
         table.add("pods", counts("pods"))
         let problems: JSONValue = status["problems"] ?? .null
-        // A node of an older release has no list of problems, so list the failing workloads from its status instead.
+        // Without a list of problems, as in `top`, list the failing workloads instead.
         if problems.isNull, let workloads = status["workloads"], workloads.int("failing") > 0 {
             let noun: String = workloads.int("total") == 1 ? "workload" : "workloads"
             table.add(
@@ -100,8 +100,7 @@ package struct StatusCommand: ParsableCommand {
 
     /// How many more voters may fail, such as `tolerates 1 failure`.
     package static func tolerance(_ status: JSONValue) -> String {
-        let spare: Int64 = (status["quorum"]?.int("alive") ?? 0) - (status["quorum"]?.int("needed") ?? 0)
-        let count: Int64 = status["toleratedFailures"]?.intValue ?? spare
+        let count: Int64 = status.int("toleratedFailures")
         return "tolerates " + (count <= 0 ? "no failure" : count == 1 ? "1 failure" : "\(count) failures")
     }
 }

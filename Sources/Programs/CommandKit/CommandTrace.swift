@@ -19,10 +19,7 @@ final class CommandTrace {
         self.client = client
         self.loop = loop
         let began = loop.now
-        do { _ = try await client.admin(["verb": "trace"]) } catch let error where error.code == .badInput {
-            throw CoterieError(
-                .badInput, "this node's release knows no --trace", hint: "ask a newer node, or upgrade it")
-        }
+        _ = try await client.admin(["verb": "trace"])
         connecting = loop.now - began
         client.commandTimes = []
     }

@@ -22,7 +22,7 @@ package struct ClusterUsage {
     /// Queries the usage. Never throws, because the commands that show usage also work without it.
     package static func ask(_ client: ClusterClient, node: String? = nil) async -> ClusterUsage {
         do { return ClusterUsage(nodes: try await client.query(.usage(UsageQuery(node: node))).list("nodes")) } catch {
-            return ClusterUsage(failure: UsageText.reason(error))
+            return ClusterUsage(failure: error.message)
         }
     }
 
@@ -72,10 +72,6 @@ package enum UsageText {
         "places", "placesWithRoom", "wantedPods", "podNodes", "leases", "graceMilliseconds", "hasHistory",
         "filesGivenAtMilliseconds",
     ]
-
-    static func reason(_ error: CoterieError) -> String {
-        error.code == .badInput ? "the node that was asked is of an earlier release, or a pool" : error.message
-    }
 
     package static func cores(_ value: Double) -> String {
         value == value.rounded() && value > 0 ? fixed(value, digits: 0) : fixed(value, digits: 2)

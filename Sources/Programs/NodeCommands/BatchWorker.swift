@@ -21,11 +21,7 @@ struct BatchWorker {
         let directory: String = try makeTemporaryDirectory(prefix: parent + "/coterie-")
         defer { removeTree(directory) }
         let granted = Granted()
-        try Invocation.runLoop { loop in
-            let (grant, members) = try await token.redeem(loop: loop)
-            try JoinCommand.requireWorkers(among: members)
-            granted.grant = grant
-        }
+        try Invocation.runLoop { loop in granted.grant = try await token.redeem(loop: loop).grant }
         try makeDirectory(directory + "/keys", mode: 0o700)
         try KeyFile.write(try ClusterKey(granted: granted.grant), to: directory + "/keys/cluster.key")
         let words: [String] = try words(directory: directory, granted.grant)

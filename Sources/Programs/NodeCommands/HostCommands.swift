@@ -130,7 +130,6 @@ package struct JoinCommand: ParsableCommand {
         try Invocation.runLoop { loop in
             let (grant, members) = try await token.redeem(loop: loop)
             let key = try ClusterKey(granted: grant)
-            if isWorker { try JoinCommand.requireWorkers(among: members) }
             if setup.hasNode, (try? KeyFile.read(setup.keyFile)) != key { throw setup.occupied }
             let client = setup.client(loop)
             defer { client.close() }
@@ -153,15 +152,6 @@ package struct JoinCommand: ParsableCommand {
             ]
             Invocation.show(document) { _ in membership(status) + "\n" }
         }
-    }
-
-    /// Throws unless the cluster supports worker nodes. Nodes of earlier releases omit the field `worker` from their
-    /// members.
-    static func requireWorkers(among members: [JSONValue]) throws(CoterieError) {
-        guard members.contains(where: { $0["worker"] == nil }) else { return }
-        throw CoterieError(
-            .conflict, "a worker node needs feature level \(FeatureLevel.nodeMarks)",
-            hint: "upgrade the other nodes first")
     }
 
     private static func prepare(

@@ -128,8 +128,7 @@ package struct SnapshotSave: ParsableCommand {
             start.list(key).compactMap { $0.stringValue.flatMap { NodeID(text: $0) } }
         }
         guard let lineage = UInt64(start.string("lineage"), radix: 16), number("id") > 0 else {
-            throw CoterieError(
-                .failed, "the node does not know how to give its state", hint: "is it of an older version?")
+            throw CoterieError(.failed, "the node gave an unreadable description of its state")
         }
         let bytes = Int(clamping: number("bytes"))
         var state: [UInt8] = []

@@ -74,9 +74,6 @@ private func tokenRequest(_ order: JSONValue, _ client: ClusterClient, _ loop: E
     let deadline = loop.now + Invocation.options.timeout
     while true {
         do { return try await client.admin(order, deadline: Invocation.options.timeout) } catch {
-            if LegacyWording.isUnknownAdminRequest(error) {
-                throw CoterieError(.conflict, "the node that answered knows no tokens", hint: "upgrade it first")
-            }
             guard error.code == .noLeader, loop.now < deadline else { throw error }
             await loop.sleep(.milliseconds(100))
         }

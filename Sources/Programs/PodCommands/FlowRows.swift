@@ -7,7 +7,7 @@ import Wire
 struct FlowRows {
     private let document: JSONValue
 
-    /// Asks all nodes. A node of an earlier release has no flows, and neither has a description that cannot get them.
+    /// Asks all nodes. A description that cannot get the flows goes without them.
     nonisolated(nonsending) static func ask(_ client: ClusterClient) async -> FlowRows {
         FlowRows(document: (try? await client.query(.flows(.cluster), deadline: .seconds(4))) ?? .null)
     }

@@ -104,7 +104,7 @@ private func upload(
     guard names.isEmpty || images.count == 1 else {
         throw CoterieError(.badInput, "there are \(images.count) images, and names can be given to one only")
     }
-    // Check that the images fit the nodes' CPU architectures. Nodes of older releases do not report those.
+    // Check that the images fit the nodes' CPU architectures.
     let machines = (try? await client.query(.images))?.list("architectures").compactMap(\.stringValue) ?? []
     for image in images where !machines.isEmpty { try image.check(machines: machines) }
     let stream = try await ImageStream.open(client, loop)

@@ -87,10 +87,7 @@ package struct LogsCommand: ParsableCommand {
                     return
                 }
             }
-            do throws(CoterieError) { try await logs.showHistory() } catch {
-                // A node of an older release has no log store, but can still show the logs of running pods.
-                guard error.code == .conflict, !stored, !request.follows else { throw error }
-            }
+            try await logs.showHistory()
             if !stored { try await logs.showRunningPods() }
             if request.follows { try await logs.follow() }
             if logs.isCut { throw Invocation.Exit(code: 1) }

@@ -78,11 +78,7 @@ struct AwaitedObject: Hashable, Sendable {
                 else { continue }
                 let row = WorkloadRow(
                     document: try await client.query(.workload(kind: awaited.kind, name: awaited.name)))
-                // A cluster below feature level 7 does not say what has started a rollout.
-                let isStarted: Bool =
-                    row.rollout?.follows(object.description)
-                    ?? (item.outcome != .unchanged && !row.isRolledOut)
-                if isStarted { users.append(awaited) }
+                if row.rollout?.follows(object.description) == true { users.append(awaited) }
             }
         }
         return users

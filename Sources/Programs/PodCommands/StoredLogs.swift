@@ -100,11 +100,7 @@ final class StoredLogs {
 
     private func page(_ parameters: String, _ cursor: String?) async throws(CoterieError) -> JSONValue {
         let all: String = request.query + "&" + parameters + (cursor.map { "&after=" + $0 } ?? "")
-        let page: JSONValue
-        do { page = try await client.query(.storedLogs(parameters: all)) } catch {
-            guard LegacyWording.isUnknownQuery(error) else { throw error }
-            throw CoterieError(.conflict, "this node keeps no logs", hint: "run the newest release on every node")
-        }
+        let page: JSONValue = try await client.query(.storedLogs(parameters: all))
         guard notice == nil || !page.list("lines").isEmpty else { return page }
         for node in page.list("missing").compactMap(\.stringValue) where reportedNodes.insert(node).inserted {
             writeError("coterie: \(node) does not answer; lines without a copy on another node are missing")

@@ -22,7 +22,7 @@ struct WorkloadRow {
     static let legacyNote = "an older release stored only its pods; apply its manifest again to manage it"
     var isLegacy: Bool { document["metadata"]?["annotations"]?[WorkloadRecord.legacyAnnotation] != nil }
 
-    /// The latest change. Nil until there has been one at feature level 7.
+    /// The latest change. Nil if the cluster has recorded none.
     var rollout: RolloutRow? { status["rollout"].map(RolloutRow.init) }
 
     /// Whether the cluster has found the latest change complete, and its pods are all there now: exactly the desired
