@@ -72,7 +72,6 @@ package struct HostList: Equatable, Sendable {
         }
 
         /// Orders two versions of an entry. The text breaks ties, so that all copies keep the same version.
-        /// Earlier releases drop the tunnel when they copy an entry.
         fileprivate func supersedes(_ other: Entry) -> Bool {
             (revision, isRemoved ? 1 : 0, tunnel == nil ? 0 : 1, document.text())
                 > (other.revision, other.isRemoved ? 1 : 0, other.tunnel == nil ? 0 : 1, other.document.text())

@@ -45,7 +45,8 @@ struct Autostart {
         }
         guard let id = node.id, realPath(node.program) != nil else {
             throw refusal(
-                "an earlier release has started it", hint: "run coterie down \(cluster), and then this command")
+                "its directory lacks the node's id or program",
+                hint: "run coterie down \(cluster), and then this command")
         }
         guard node.hasPlainPath else {
             throw refusal(

@@ -72,7 +72,7 @@ struct AgentStatus: HostMessage {
 struct LiveView: HostMessage {
     var status: AgentStatus = AgentStatus()
     var members: [MemberAnswer] = []
-    /// The ids of removed nodes. An agent of release 0.4.0 does not tell them.
+    /// The ids of removed nodes. Nil if the agent has not told them in time.
     var retired: [String]?
 
     mutating func fields(_ field: inout MessageFields) {
@@ -260,19 +260,6 @@ struct LoginGrant: HostMessage {
         field("given", &given)
         field("addresses", &addresses)
         field("consoles", &consoles)
-    }
-}
-
-/// They differ only if release 0.4.0 gave several machines a credential each: the oldest is shared, and none loses its own.
-struct LoginGrants: HostMessage {
-    /// For the machine that asks.
-    var own: LoginGrant = LoginGrant()
-    /// For the hosts.
-    var shared: LoginGrant = LoginGrant()
-
-    mutating func fields(_ field: inout MessageFields) {
-        field("own", &own)
-        field("shared", &shared)
     }
 }
 

@@ -15,8 +15,9 @@ package struct HostRelayCommand: ParsableCommand {
         commandName: "host-relay", abstract: "Connect the streams of `ssh-relay`, which starts this through ssh.",
         shouldDisplay: false)
 
-    /// A client that sets this variable understands ``cutOff`` in the place of `ready`, and then tries other hosts.
+    /// A relay of 0.7.0 says ``cutOff`` only if its client sets this variable.
     static let choiceVariable: String = "COTERIE_RELAY_CHOOSES"
+    /// Said in the place of `ready` if this host reaches too few voters. The client then tries other hosts.
     static let cutOff: String = "cut-off"
 
     @Argument(help: "The cluster's directory.") var directory: String
@@ -93,9 +94,7 @@ private final class HostRelay {
     }
 
     private func isCutOff() async -> Bool {
-        guard environmentVariable(HostRelayCommand.choiceVariable) != nil,
-            let needed = try? await client.query(.status)["quorum"]?.int("needed")
-        else { return false }
+        guard let needed = try? await client.query(.status)["quorum"]?.int("needed") else { return false }
         return await !RelayRoute.anyAnswers(voters, atLeast: Int(needed), loop: loop)
     }
 

@@ -183,17 +183,15 @@ enum Request {
         mutating func fields(_ field: inout MessageFields) { field("seconds", &seconds) }
     }
 
-    /// Renews the owner's credentials with these ids, or else makes one.
+    /// Renews the oldest of the owner's credentials with these ids, or else makes one.
     struct LogIn: HostRequest {
-        typealias Answer = LoginGrants
+        typealias Answer = LoginGrant
         static let verb: HostVerb = .logIn
-        var own: String?
-        var shared: [String] = []
+        var credentials: [String] = []
         var holder: String = ""
 
         mutating func fields(_ field: inout MessageFields) {
-            field("own", &own)
-            field("shared", &shared)
+            field("credentials", &credentials)
             field("holder", &holder)
         }
     }

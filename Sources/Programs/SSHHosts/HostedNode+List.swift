@@ -54,15 +54,13 @@ extension HostedNode {
         var live: LiveView = LiveView(
             status: try AgentStatus(json: status), members: try .init(json: members["members"] ?? .null))
         let hasLeader: Bool = live.status.leader != nil
-        // An agent of release 0.4.0 does not know this request.
         let answer: JSONValue? = try? await client.admin(["verb": .string(ReplicatedHostList.verb)], deadline: timeout)
         live.retired = try .init(json: answer?["retired"] ?? .null)
-        let isGuarded: Bool = status["featureLevel"]?.int("cluster") ?? 0 >= FeatureLevel.hostList
-        let replicated: HostList? = isGuarded ? answer?["list"].flatMap { try? HostList($0) } : nil
+        let replicated: HostList? = answer?["list"].flatMap { try? HostList($0) }
         let own: HostList? = try HostList.read(in: data)
         if let other = replicated?.mark == mark ? replicated : own {
             let list: HostList = try merge(other, retired: live.retired ?? [])
-            if isGuarded, hasLeader, list != replicated {
+            if hasLeader, list != replicated {
                 _ = try? await client.command(
                     .scheduling(ReplicatedHostList.command(storing: list.document)), deadline: timeout)
             }
@@ -81,22 +79,17 @@ extension HostedNode {
     /// follows them.
     func publishLoginEnvironment(_ client: ClusterClient, loop: EventLoop) async throws(CoterieError) {
         guard let own = try HostList.read(in: data), own.settingRevision + own.likeSSHRevision > 0 else { return }
-        let needed: Int = own.isLikeSSH ? FeatureLevel.plainJobs : FeatureLevel.loginEnvironment
         let deadline: MonotonicTime = loop.now + Invocation.options.timeout
         while loop.now < deadline {
             _ = try await exchangeList(client)
-            let level: Int64 = try await client.query(.status)["featureLevel"]?.int("cluster") ?? 0
-            if level < needed, !own.hasLoginEnvironment, !own.isLikeSSH { return }
             let answer: JSONValue? = try? await client.admin(["verb": .string(ReplicatedHostList.verb)])
-            if level >= needed, try HostList.read(in: data)?.document == answer?["list"] {
-                return
-            }
+            if try HostList.read(in: data)?.document == answer?["list"] { return }
             await loop.sleep(.milliseconds(100))
         }
         throw CoterieError(
             .conflict,
-            "the cluster runs, but \(own.isLikeSSH ? "--like-ssh" : "--login-env") is not in effect: it needs a leader, and feature level \(needed)",
-            hint: "stop the cluster, and start all its hosts with this release; see: coterie status")
+            "the cluster runs, but \(own.isLikeSSH ? "--like-ssh" : "--login-env") is not in effect: it needs a leader",
+            hint: "see: coterie status")
     }
 
     func document(at path: String) -> JSONValue? { try? JSONValue(parsing: try readFile(path, limit: 1 << 20)) }

@@ -17,27 +17,17 @@ struct OwnerCredential {
     let client: ClusterClient
     let loop: EventLoop
 
-    func grant(_ order: Request.LogIn) async throws -> LoginGrants {
-        var own: Issued?
-        var shared: Issued?
-        for record in try await records(order.shared + (order.own.map { [$0] } ?? []))
-        where shared == nil || record.id == order.own {
-            guard let renewed = try await extend(record) else { continue }
-            shared = shared ?? renewed
-            if record.id == order.own { own = renewed }
-        }
-        let forHosts: Issued = if let shared { shared } else { try await create(holder: order.holder) }
+    func grant(_ order: Request.LogIn) async throws -> LoginGrant {
+        var renewed: Issued?
+        for record in try await records(order.credentials) where renewed == nil { renewed = try await extend(record) }
+        let issued: Issued = if let renewed { renewed } else { try await create(holder: order.holder) }
         let cluster: NodeName = try NodeName(json: try await client.query(.status)["cluster"] ?? .null)
         let (addresses, consoles): ([String], [String]) = OwnerLogin.places(
             in: try await client.query(.members), first: node.id)
         let authority: String = String(decoding: try NodeKeys.authority(in: node.data), as: UTF8.self)
-        func grant(_ issued: Issued) -> LoginGrant {
-            LoginGrant(
-                cluster: cluster.name, id: cluster.id, role: Role.admin.rawValue, expires: issued.expires,
-                key: issued.key,
-                authority: authority, addresses: addresses, consoles: consoles)
-        }
-        return LoginGrants(own: grant(own ?? forHosts), shared: grant(forHosts))
+        return LoginGrant(
+            cluster: cluster.name, id: cluster.id, role: Role.admin.rawValue, expires: issued.expires, key: issued.key,
+            authority: authority, addresses: addresses, consoles: consoles)
     }
 
     func renew(_ order: Request.Renew) async throws -> Renewal {

@@ -21,8 +21,8 @@ enum OwnerLogin {
     ) {
         let own: String? = (try? SavedLogin.named(name)).flatMap { credential(inFile: $0.keyFile) }
         let holder: String = "\(environment("USER") ?? "uid\(geteuid())")@\(hostName())"
-        let answer: LoginGrants = try await contact.ask(Request.LogIn(own: own, shared: shared, holder: holder))
-        let grant: LoginGrant = answer.own
+        let grant: LoginGrant = try await contact.ask(
+            Request.LogIn(credentials: shared + [own].compactMap { $0 }, holder: holder))
         var login: SavedLogin = SavedLogin(
             name: name, cluster: grant.cluster, id: grant.id, role: grant.role, expires: grant.expires, given: [],
             addresses: grant.addresses)
@@ -32,7 +32,7 @@ enum OwnerLogin {
         try writeSecrets(of: grant, key: login.keyFile, authority: login.authorityFile)
         try login.write()
         try ChosenCluster.choose(name)
-        return (login, answer.shared)
+        return (login, grant)
     }
 
     /// Extends the saved login with this name through ssh, or else the login that this host's node of that cluster keeps.

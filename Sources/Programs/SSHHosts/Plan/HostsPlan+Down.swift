@@ -63,7 +63,7 @@ extension HostsPlan {
             hint: "add it with: \(record.upCommand) --hosts \(host.name)")
     }
 
-    /// The names of the members that the list lacks, because `join` or an earlier release has started them. `full` are
+    /// The names of the members that the list lacks, because `join` has started them, or their directory has no list. `full` are
     /// the full members that still run, or keep data that was to be deleted.
     func unlisted(deleting: Bool) -> (full: [String], workers: [String]) {
         let covered: [String] = hosts.flatMap { [$0.id, $0.entry?.id] }.compactMap { $0 } + (cluster.retired ?? [])

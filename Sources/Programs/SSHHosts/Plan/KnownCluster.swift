@@ -43,8 +43,8 @@ struct KnownCluster {
         list.remove(ids)
     }
 
-    /// Whether the node that a host has, or should have, was removed. Nodes and records of release 0.4.0 do not tell
-    /// ids, so for those a host that has no working node is judged by the names in the cluster's status.
+    /// Whether the node that a host has, or should have, was removed. Without ids, as in a record of release 0.4.0,
+    /// a host that has no working node is judged by the names in the cluster's status.
     func isRemoved(_ host: HostState, status: AgentStatus?) -> Bool {
         if retired?.contains(host.id ?? "") == true { return true }
         guard let entry = host.entry else { return false }
