@@ -136,7 +136,7 @@ public final class StoreClient {
                     frame.kind == FrameKind.response.rawValue || frame.kind == StoreProtocol.compressedKind
                     ? .success(frame)
                     : .failure(
-                        try CoterieError(payload: frame.payload, legacyCause: LegacyWording.cause(ofStoreError:)))
+                        try CoterieError(payload: frame.payload))
                 // On a user's slow link, a request waits behind the data of the others.
                 if client.lastOutage != nil {
                     for channel in pending.keys { pending[channel]?.deadline = loop.now + timeout }

@@ -102,8 +102,7 @@ public enum ExecMessage: Hashable, Sendable {
         case 5: self = .output(frame.payload)
         case 6: self = .errors(frame.payload)
         case 7: self = .exit(Int32(bitPattern: try reader.u32()))
-        case 8:
-            self = .failure(try CoterieError(payload: frame.payload, legacyCause: LegacyWording.cause(ofExecError:)))
+        case 8: self = .failure(try CoterieError(payload: frame.payload))
         default: throw .invalid(at: 0, what: "kind of message")
         }
     }

@@ -185,11 +185,10 @@ extension CoterieError {
     }
 
     /// Reads ``encoded``.
-    /// - Parameter legacyCause: finds the cause in the message of an older release.
-    package init(payload: [UInt8], legacyCause: (String) -> Cause?) throws(WireError) {
+    package init(payload: [UInt8]) throws(WireError) {
         var reader = ByteReader(payload)
         try self.init(decoding: &reader)
-        cause = reader.isAtEnd ? legacyCause(message) : try reader.cause()
+        if !reader.isAtEnd { cause = try reader.cause() }
     }
 
     public func encode(into writer: inout ByteWriter) {

@@ -1,4 +1,4 @@
-// Releases up to 0.3.0 stored and sent the reasons for failures only as English sentences. This file maps those
+// Releases up to 0.3.0 stored the reasons for failures only as English sentences. This file maps those
 // sentences to machine-readable ``Cause`` values; no other code may parse Coterie's own messages for that purpose.
 // Never reword anything here: stored data has these words, and nodes of two releases must read it alike.
 
@@ -6,15 +6,9 @@ public enum LegacyWording {
     // MARK: - Scatter jobs
 
     /// The messages between a leaf and its root have no field for a cause. So every release, including this one,
-    /// recognises three causes by the following texts.
+    /// recognises two causes by the following texts.
     public static let misalignedAnswers: String = "any earlier answers may belong to other shards"
     public static let outOfMemory: String = "out of memory: one of its processes was killed; raise --memory"
-    public static let notStored: String = "the node could not store its output: "
-    /// A stored result has no field for a cause either, and clients of all releases read it. This text, at the end of
-    /// the result's standard error, says that leftover processes were killed.
-    public static let killedProcesses: String =
-        "processes that the command had left running were killed, so their output may be incomplete; "
-        + "end the command with `wait`, or stop them"
 
     static func cause(ofGatherFailure text: String) -> Cause {
         func number(after prefix: String) -> Int32? {
@@ -38,14 +32,6 @@ public enum LegacyWording {
         return placement.first { text.contains($0.words) }?.cause ?? .other
     }
 
-    public static func cause(ofStoreError message: String) -> Cause? {
-        if message.hasPrefix(noRoom) { return .noRoom }
-        if message.hasPrefix("the job's files and the input that its next shard needs are too large to be stored") {
-            return .inputNeverFits
-        }
-        return message.hasSuffix("its disk is nearly full") ? .diskFull : nil
-    }
-
     private static let noRoom: String = "there is no room for the job's data"
 
     private static let placement: [(words: String, cause: Cause)] = [
@@ -60,24 +46,7 @@ public enum LegacyWording {
         reason.contains("ran out of memory") ? .outOfMemory : .other
     }
 
-    // MARK: - Requests that older nodes do not know
-
-    public static func isUnknownAdminRequest(_ error: CoterieError) -> Bool {
-        error.code == .badInput && error.message.hasPrefix("unknown order")
-    }
-
-    public static func isUnknownQuery(_ error: CoterieError) -> Bool { error.message.hasPrefix("unknown path") }
-
-    public static func isUnknownLeaseCommand(_ error: CoterieError) -> Bool { error.message.contains("lease command") }
-
     // MARK: - Pods
-
-    /// The cause in an error from `coterie-init` (a pod's first process) about a command that it could not start. Every
-    /// release of `coterie-init` reports only a text, and a pod keeps its old `coterie-init` through an upgrade.
-    public static func cause(ofExecError message: String) -> Cause? {
-        if message == "the container does not run" { return .containerNotRunning }
-        return message.hasPrefix("run ") ? .programNotStarted : nil
-    }
 
     /// Reads a message such as `container app: readiness probe failed: HTTP status 503 (since 2026-01-02T03:04:05Z); …`.
     static func findings(inPodMessage message: String) -> PodFindings {

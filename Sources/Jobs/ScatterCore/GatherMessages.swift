@@ -515,6 +515,8 @@ public enum GatherMessage: Hashable, Sendable {
 extension AttemptOutcome {
     /// Precedes the limit of `crowdedOut`, in the text of `notStarted`. A root of an earlier release retries the shard.
     private static let crowdedWords: String = "its node ran out of memory; the number of shards that fit is "
+    /// Precedes the reason of `notStored`, in the same text.
+    private static let notStoredPrefix: String = "the node could not store its output: "
 
     fileprivate func encode(into w: inout ByteWriter) {
         switch self {
@@ -539,7 +541,7 @@ extension AttemptOutcome {
             w.string(LegacyWording.outOfMemory)
         case .notStored(let why):
             w.u8(3)
-            w.string(LegacyWording.notStored + why)
+            w.string(Self.notStoredPrefix + why)
         case .crowdedOut(let limit):
             w.u8(3)
             w.string(AttemptOutcome.crowdedWords + "\(limit)")
@@ -554,7 +556,7 @@ extension AttemptOutcome {
         case 2: self = .timedOut
         case 3:
             let why = try r.string(max: GatherLimits.errorBytes)
-            let prefix = LegacyWording.notStored.utf8
+            let prefix = Self.notStoredPrefix.utf8
             if why.utf8.starts(with: prefix) {
                 self = .notStored(String(decoding: why.utf8.dropFirst(prefix.count), as: UTF8.self))
             } else if why.hasPrefix(AttemptOutcome.crowdedWords),

@@ -71,7 +71,10 @@ public struct AttemptFacts: Hashable, Sendable {
     public var isShortened: Bool = false
 
     /// The notice that is appended to a command's standard error if its background processes were killed.
-    public static let killedProcessesNotice: String = LegacyWording.killedProcesses
+    /// Stored results are recognised by these words, so they must not change.
+    public static let killedProcessesNotice: String =
+        "processes that the command had left running were killed, so their output may be incomplete; "
+        + "end the command with `wait`, or stop them"
 
     public init() {}
 

@@ -70,7 +70,7 @@ import Wire
         let plain = CoterieError(.tooLarge, "in new words", hint: "h")
         let payload = plain.caused(by: .noRoom).encoded
         #expect(payload.starts(with: plain.encoded))
-        #expect(try CoterieError(payload: payload) { _ in nil }.cause == .noRoom)
-        #expect(try CoterieError(payload: plain.encoded) { _ in .diskFull }.cause == .diskFull)
+        #expect(try CoterieError(payload: payload).cause == .noRoom)
+        #expect(try CoterieError(payload: plain.encoded).cause == nil)
     }
 }

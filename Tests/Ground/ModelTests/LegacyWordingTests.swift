@@ -1,4 +1,4 @@
-// The sentences are copied from what releases up to 0.3.0 stored and sent. They must never change.
+// The sentences are copied from what releases up to 0.3.0 stored. They must never change.
 import Model
 import Testing
 
@@ -29,15 +29,6 @@ import Testing
                 .noNodeFits, .nodeDown, .nodeCordoned, .other, .tiedToNode, .claimLost, .noRoom,
             ])
         #expect(WaitReason.list([texts[0]], causes: [.other]).map(\.cause) == [.other])
-    }
-
-    @Test(arguments: [
-        ("there is no room for the job's data (n0: its disk is nearly full)", Cause.noRoom),
-        ("the job's files and the input that its next shard needs are too large to be stored (n0: …)", .inputNeverFits),
-        ("n0: its disk is nearly full", .diskFull),
-    ])
-    func anOlderStoreGivesItsCauseInTheMessage(message: String, cause: Cause) {
-        #expect(LegacyWording.cause(ofStoreError: message) == cause)
     }
 
     @Test func aPodWithoutRecordedFindingsHasThoseOfItsMessage() {
