@@ -33,7 +33,7 @@ public struct Holdings: Hashable, Sendable {
         let parts: [String] = [
             (queueJobs, "queue job"), (runningJobs, "unfinished scatter job"), (unreadResults, "unread result"),
             (checkpoints, "checkpoint"), (claims, "volume claim"),
-        ].compactMap { (count: Int, noun: String) in count == 0 ? nil : "\(count) \(noun)\(count == 1 ? "" : "s")" }
+        ].compactMap { (count: Int, noun: String) in count == 0 ? nil : counted(count, noun) }
         return parts.isEmpty ? nil : parts.joined(separator: ", ")
     }
 }

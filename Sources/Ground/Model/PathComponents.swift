@@ -12,6 +12,16 @@ extension StringProtocol {
             .map { String(decoding: $0, as: UTF8.self) }
     }
 
+    /// What stands before the last name, without the slashes between them: `/a` for `/a/b/`, `/` for `/a` and for `/`,
+    /// and `.` for `a`. Resolves neither links nor `..`.
+    public var parentDirectory: String {
+        let slash: UInt8 = UInt8(ascii: "/")
+        let parent: ArraySlice<UInt8> = ArraySlice(utf8.reversed()).drop { $0 == slash }.drop { $0 != slash }.drop {
+            $0 == slash
+        }
+        return parent.isEmpty ? (isAbsolutePath ? "/" : ".") : String(decoding: parent.reversed(), as: UTF8.self)
+    }
+
     /// Whether the path stays below its starting directory: it is relative, and has no `.`, no `..` and no doubled
     /// slash.
     public var isPlainRelativePath: Bool {

@@ -84,8 +84,7 @@ public func removeFileDurably(_ path: String) throws(CoterieError) {
 }
 
 private func syncParent(of path: String) throws(CoterieError) {
-    let slash = path.lastIndex(of: "/")
-    let parent = slash.map { $0 == path.startIndex ? "/" : String(path[..<$0]) } ?? "."
+    let parent: String = path.parentDirectory
     let directory = open(parent, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
     guard directory >= 0 else {
         // Without a directory there is no entry to make durable.

@@ -16,7 +16,7 @@ public enum HostClaim {
     /// Claims the path for this host, unless it is claimed already. If no link can be created, the path stays
     /// unclaimed.
     public static func make(on path: String) throws(CoterieError) {
-        try makeDirectory("/" + path.pathComponents().dropLast().joined(separator: "/"), mode: 0o755)
+        try makeDirectory(path.parentDirectory, mode: 0o755)
         _ = symlink(hostName(), path + ".host")
     }
 

@@ -70,7 +70,7 @@ final class AppendedOutput {
 enum ReplacedOutput {
     /// Path of the temporary file. The name begins with a dot, so that globs do not match it.
     static func temporaryPath(_ path: String) -> String {
-        "\(parentDirectory(path))/.\(lastComponent(path)).coterie-new"
+        "\(path.parentDirectory)/.\(lastComponent(path)).coterie-new"
     }
 
     /// Creates the parent directories of an output below `out`. Other programs may write to `out`, so a symbolic link

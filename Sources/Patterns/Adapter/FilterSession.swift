@@ -226,7 +226,7 @@ final class FilterSession {
     }
 
     private func setAside(_ record: Record, of batch: Batch) {
-        let path: String = "\(parentDirectory(group.path))/.\(group.name).failed"
+        let path: String = "\(group.path.parentDirectory)/.\(group.name).failed"
         do throws(CoterieError) {
             if let error = try AppendedOutput(path: path, recorded: { _ in nil }).append(record.text + [10]) {
                 throw error

@@ -84,7 +84,9 @@ public final class RecordAdapter: SuppliedContainer, ProgressSource {
         }
         outIdentity = out
         for pattern in options.watch
-        where directoryIdentity(options.isReport ? ReportSearch.root(of: pattern) : parentDirectory(pattern)) == out {
+        where directoryIdentity(options.isReport ? ReportSearch.root(of: pattern) : directory(ofPattern: pattern))
+            == out
+        {
             throw CoterieError(.badInput, "--watch \(pattern) would watch the adapter's own output in \(options.out)")
         }
         let checkpoints = try CheckpointFile(path: options.out + "/.coterie-adapter.checkpoints")
@@ -234,7 +236,7 @@ public final class RecordAdapter: SuppliedContainer, ProgressSource {
         var identities: [String: FileIdentity?] = [:]
         var owners: [String: FileIdentity?] = [:]
         return found.filter { file in
-            let path = parentDirectory(file.path)
+            let path = file.path.parentDirectory
             let directory = identities[path] ?? directoryIdentity(path)
             identities[path] = directory
             guard directory != outIdentity else { return false }

@@ -18,8 +18,8 @@ struct ReportSearch {
     /// it is a directory, and otherwise its parent.
     static func root(of pattern: String) -> String {
         var root: String = pattern
-        while hasWildcard(root) { root = parentDirectory(root) }
-        return root == pattern && directoryIdentity(root) == nil ? parentDirectory(root) : root
+        while hasWildcard(root) { root = root.parentDirectory }
+        return root == pattern && directoryIdentity(root) == nil ? directory(ofPattern: root) : root
     }
 
     mutating func add(_ pattern: String) {

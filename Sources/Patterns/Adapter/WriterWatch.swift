@@ -61,7 +61,7 @@ final class WriterWatch {
     /// Whether a program has written to the file and not closed it since. Nil if it has not been written under this watch.
     func hasWriter(_ path: String, size: UInt64) -> Bool? {
         readEvents()
-        switch watch(parentDirectory(path)).flatMap({ directories[$0]?.files[lastComponent(path)] }) {
+        switch watch(path.parentDirectory).flatMap({ directories[$0]?.files[lastComponent(path)] }) {
         case .created(let time): return size == 0 && loop.now - time < WriterWatch.emptyLife ? true : nil
         case .written: return true
         case .closed: return false

@@ -274,7 +274,7 @@ package struct FileSearch {
     /// The files beside `path` that may be its rotations, oldest first: for app.log, names such as app.log.1,
     /// app.log-20261217 and app-2026-12-17.log.
     private mutating func listRelatives(of path: String) -> [FoundFile] {
-        let directory = parentDirectory(path)
+        let directory = path.parentDirectory
         let name = lastComponent(path)
         let names = listings[directory] ?? directoryEntries(directory)
         listings[directory] = names

@@ -225,15 +225,12 @@ package func matches(of pattern: String) -> [String] {
 
 package func lastComponent(_ path: some StringProtocol) -> String { String(path.split(separator: "/").last ?? "") }
 
-/// The directory of a path: what stands before the last slash, or `.`.
-package func parentDirectory(_ path: some StringProtocol) -> String {
-    guard let slash = path.lastIndex(of: "/") else { return "." }
-    return slash == path.startIndex ? "/" : String(path[..<slash])
-}
+/// What stands before the last slash of a pattern, also if the pattern ends there.
+package func directory(ofPattern pattern: String) -> String { (pattern + "*").parentDirectory }
 
 /// The directories that a pattern's matches can lie in now. A pattern in the directory's own path is resolved first.
 package func watchedDirectories(of pattern: String) -> [String] {
-    let parent = parentDirectory(pattern)
+    let parent = directory(ofPattern: pattern)
     return hasWildcard(parent) ? matches(of: parent) : [parent]
 }
 

@@ -327,7 +327,8 @@ public final class LogSidecar: SuppliedContainer, ProgressSource {
         // The name of a container has no dot.
         if options.files.isEmpty { return wants(name) && !name.contains(".") }
         return options.files.contains { pattern in
-            fnmatch(lastComponent(pattern), name, 0) == 0 && !matches(of: parentDirectory(pattern)).isEmpty
+            fnmatch(lastComponent(pattern), name, 0) == 0
+                && !matches(of: PatternKit.directory(ofPattern: pattern)).isEmpty
         }
     }
 

@@ -74,7 +74,7 @@ extension AgentOptions.Programs {
     }
 
     private static func beside(_ own: String, _ name: String) -> String {
-        let directory = own.lastIndex(of: "/").map { String(own[..<$0]) } ?? "."
+        let directory = own.parentDirectory
         let expected = directory + "/" + name
         if access(expected, X_OK) == 0 { return expected }
         for part in (environment("PATH") ?? "").split(separator: ":") {

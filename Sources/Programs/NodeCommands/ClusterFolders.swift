@@ -37,8 +37,7 @@ package enum ClusterFolders {
 
     /// Whether `up` may have chosen this path. A copy of such a directory in another place belongs to the user.
     static func isOwn(_ data: String) -> Bool {
-        let folder: String = "/" + data.pathComponents().dropLast().joined(separator: "/")
-        return isInTmp(data) || realPath(folder).map { $0 == realPath(parent) } == true
+        isInTmp(data) || realPath(data.parentDirectory).map { $0 == realPath(parent) } == true
     }
 
     /// Whether the directory is in /var/tmp, or in /tmp, where releases up to 0.7.0 made it.

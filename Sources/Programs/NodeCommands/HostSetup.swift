@@ -148,7 +148,7 @@ package struct HostSetup: Sendable {
     func refuseMissingDisk() throws(CoterieError) {
         guard flags.data == nil, stored("data") == data, stored("cluster") != nil, stored("key") == nil,
             data != HostConfiguration.usualData, directoryEntries(data).isEmpty,
-            access(data, F_OK) == 0 || directoryEntries(parent(of: data)).isEmpty
+            access(data, F_OK) == 0 || directoryEntries(data.parentDirectory).isEmpty
         else { return }
         throw CoterieError(
             .conflict, "\(config) names the data directory \(data), which is missing or empty",
@@ -195,7 +195,7 @@ package struct HostSetup: Sendable {
 
     /// Stores the key of a node that has not started yet.
     package func store(_ key: ClusterKey) throws(CoterieError) {
-        try makeDirectory(parent(of: data), mode: 0o755)
+        try makeDirectory(data.parentDirectory, mode: 0o755)
         try makeDirectory(data + "/keys", mode: 0o700)
         // Remove the keys and peers of the former cluster, which a reset leaves in place.
         try removeFileDurably(data + "/keys/keyring")
@@ -307,15 +307,13 @@ package struct HostSetup: Sendable {
         let text: String =
             "# The keys are the flags of the agent: coterie agent --help\n"
             + (members.contains { $0.key == "interface" } ? follows : "") + YAMLWriter.text(.object(members))
-        try makeDirectory(parent(of: config), mode: 0o755)
+        try makeDirectory(config.parentDirectory, mode: 0o755)
         if let before = try? readFile(config, limit: 1 << 20), before != Array(text.utf8) {
             try writeFileDurably(config + ".before", before, mode: 0o644)
             writeError("coterie: the previous configuration is in \(config).before")
         }
         try writeFileDurably(config, Array(text.utf8), mode: 0o644)
     }
-
-    private func parent(of path: String) -> String { "/" + path.pathComponents().dropLast().joined(separator: "/") }
 
     /// Starts the systemd service, and returns whether an agent now runs with the current configuration. If there is no
     /// service and the agent needs a start or restart, prints how to run it and returns false.

@@ -158,8 +158,8 @@ package struct DoctorCommand: ParsableCommand {
         let data = HostConfiguration.dataDirectory
         // The first start creates missing directories, so check the nearest existing one.
         var existing = data
-        while access(existing, F_OK) != 0, let slash = existing.lastIndex(of: "/"), slash != existing.startIndex {
-            existing = String(existing[..<slash])
+        while access(existing, F_OK) != 0, existing.parentDirectory != existing {
+            existing = existing.parentDirectory
         }
         findings.add(
             "data directory", access(existing, W_OK) == 0,

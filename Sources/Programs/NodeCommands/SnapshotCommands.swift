@@ -26,11 +26,10 @@ private func place(_ path: String) throws(CoterieError) -> (disk: PosixDisk, nam
     let absolute = absolutePath(path)
     let slash = absolute.lastIndex(of: "/") ?? absolute.startIndex
     let name = String(absolute[absolute.index(after: slash)...])
-    let directory = slash == absolute.startIndex ? "/" : String(absolute[..<slash])
     guard !name.isEmpty, name != ".", name != ".." else {
         throw CoterieError(.badInput, "\(path) is not the name of a file")
     }
-    do { return (try PosixDisk(path: directory, create: false), name) } catch {
+    do { return (try PosixDisk(path: absolute.parentDirectory, create: false), name) } catch {
         throw CoterieError(.badInput, "cannot open the directory of \(path): \(error)")
     }
 }
@@ -231,7 +230,7 @@ package struct SnapshotRestore: ParsableCommand {
         header: StateFileHeader, image: SavedState, bytes: Int
     ) {
         let file = absolutePath(path) + ".received"
-        try makeDirectory(String(file[..<(file.lastIndex(of: "/") ?? file.startIndex)]), mode: 0o700)
+        try makeDirectory(file.parentDirectory, mode: 0o700)
         var piece = try nextPiece()
         guard StateFile.canBegin(with: piece) else {
             throw CoterieError(

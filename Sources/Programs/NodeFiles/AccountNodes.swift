@@ -52,12 +52,10 @@ package enum AccountNodes {
     /// With `--data DIR`, `up --hosts` keeps its nodes in a directory of the same name in DIR.
     package static func isHostedParent(_ path: String) -> Bool { path.hasSuffix("/" + hostedParentName) }
 
-    package static func parent(_ path: String) -> String {
-        "/" + path.pathComponents().dropLast().joined(separator: "/")
-    }
-
     /// `up --hosts` keeps a node's data in a directory with its programs and settings.
-    private static func hostedOrOwn(_ data: String) -> String { has(parent(data), "made-by-up") ? parent(data) : data }
+    private static func hostedOrOwn(_ data: String) -> String {
+        has(data.parentDirectory, "made-by-up") ? data.parentDirectory : data
+    }
     private static func isNode(_ path: String) -> Bool { has(path, "keys/cluster.key") || has(path, "made-by-up") }
     private static func has(_ directory: String, _ file: String) -> Bool { access(directory + "/" + file, F_OK) == 0 }
 }

@@ -10,7 +10,7 @@ package enum PodSecrets {
     /// which its key was copied.
     static func secrets(_ options: AgentOptions, _ directory: String) -> [String] {
         [directory] + [options.keyFile].compactMap { $0 }
-            + (realPath(directory).map { AccountNodes.hidden(in: AccountNodes.parent($0)) } ?? [])
+            + (realPath(directory).map { AccountNodes.hidden(in: $0.parentDirectory) } ?? [])
     }
 
     /// Whether the process at the other end of a Unix socket is, or may be, in a pod. Always false if the agent is

@@ -264,7 +264,7 @@ struct HostedNode: Sendable {
             throw CoterieError(.failed, "cannot remove all of \(directory)")
         }
         if !link.isEmpty { unlink(link) }
-        for parent in [usualParent, AccountNodes.parent(directory)] where AccountNodes.isHostedParent(parent) {
+        for parent in [usualParent, directory.parentDirectory] where AccountNodes.isHostedParent(parent) {
             rmdir(parent)
         }
     }

@@ -97,7 +97,7 @@ struct AuthorizedKeys: Sendable {
     /// What follows ``barPrefix`` in the name of each bar.
     private var bars: [String] {
         let prefix: String = barPrefix
-        let directory: String = AuthorizedKeys.directory(of: prefix)
+        let directory: String = prefix.parentDirectory
         return directoryEntries(directory).map { directory + "/" + $0 }.filter { $0.hasPrefix(prefix) }
             .map { String($0.dropFirst(prefix.count)) }.sorted()
     }
@@ -120,10 +120,6 @@ struct AuthorizedKeys: Sendable {
 
     // MARK: - Replacing the file
 
-    private static func directory(of file: String) -> String {
-        "/" + file.pathComponents().dropLast().joined(separator: "/")
-    }
-
     private func rewrite(_ edit: ([UInt8]) -> [UInt8]) throws(CoterieError) {
         let seen: [UInt8] = try read(path) ?? []
         guard edit(seen) != seen else { return }
@@ -140,7 +136,7 @@ struct AuthorizedKeys: Sendable {
 
     /// Blocks while another host of a shared home makes its change. `body` gets the file's real path.
     private func locked<Value>(_ body: (String) throws(CoterieError) -> Value) throws(CoterieError) -> Value {
-        let directory: String = AuthorizedKeys.directory(of: path)
+        let directory: String = path.parentDirectory
         if mkdir(directory, 0o700) != 0, errno != EEXIST { throw failure("cannot make \(directory)") }
         var link: stat = stat()
         guard let target = lstat(path, &link) == 0 ? realPath(path) : path else {
