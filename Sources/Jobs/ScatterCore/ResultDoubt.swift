@@ -40,7 +40,7 @@ public enum ResultDoubt: Sendable {
             }
             return false
         }
-        if ends(trimmed, with: ShardResult.killedProcessesNotice) {
+        if ends(trimmed, with: AttemptFacts.killedProcessesNotice) {
             self = .killedProcesses
         } else if ends(trimmed, with: ResultDoubt.uncheckedNotice) {
             self = .uncheckedAnswer

@@ -155,7 +155,7 @@ package enum UsageText {
         guard gather["durable"] != nil else { return gather }
         do {
             return gather.adding("usage", try await client.query(.usage(UsageQuery(.gather(gather.string("id"))))))
-        } catch { return gather.adding("usage", ["unknown": [["node": .null, "reason": .string(reason(error))]]]) }
+        } catch { return gather.adding("usage", ["unknown": [["node": .null, "reason": .string(error.message)]]]) }
     }
 
     /// The document of a job as YAML, with its usage in words.

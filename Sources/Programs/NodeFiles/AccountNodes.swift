@@ -33,7 +33,7 @@ package enum AccountNodes {
         let local: [String] = (ClusterRegistry.read().map(\.data) + entries(DefaultPaths.stateDirectory + "/clusters"))
             .filter { has($0, "cluster.key") }
         let nodes: Set<String> = Set(linked + [own.flatMap(realPath), DefaultPaths.dataDirectory].compactMap { $0 })
-        let parents: Set<String> = Set(nodes.map(hostedOrOwn).filter(isNode).map(parent))
+        let parents: Set<String> = Set(nodes.map(hostedOrOwn).filter(isNode).map(\.parentDirectory))
         return [DefaultPaths.stateDirectory, hostedParent] + local + nodes.filter(isNode) + parents.flatMap(hidden(in:))
     }
 
