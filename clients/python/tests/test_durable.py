@@ -1,6 +1,5 @@
 """Maps that outlive their client."""
 
-import collections
 import os
 import pickle
 import time
@@ -92,12 +91,9 @@ def test_no_items_and_other_jobs(cluster: coterie.Cluster) -> None:
         cluster.submit("true").values(TIMEOUT)
 
 
-def test_stored_replies_suit_clients_of_both_releases(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stored_replies_of_both_forms_are_read() -> None:
     news = _protocol.News(notes=["note"], looks=[_protocol.Look("/data")], lost=["shop.RATE"])
     reply = _protocol.Reply(b"", b"", b"", b"", news, [], "worker", "batch", ())
     stored = _protocol.encode_stored(reply)
     assert _protocol.decode_stored(stored) == reply
     assert _protocol.decode_stored(pickle.dumps(reply._replace(news=_protocol.News()))).news == _protocol.News()
-    monkeypatch.setattr(_protocol, "News", collections.namedtuple("News", "versions distributions notes temporary_files"))
-    monkeypatch.delattr(_protocol, "Look")
-    assert pickle.loads(stored).news.notes == ["note"]

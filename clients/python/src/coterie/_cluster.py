@@ -40,7 +40,7 @@ def connect(
     """
     transport = Transport(_discovery.find(cluster, token, ca), timeout)
     try:
-        transport.learn_members()
+        transport.connect()
     except BaseException:
         transport.close()
         raise

@@ -275,7 +275,7 @@ class Deferred:
 
 
 def encode_stored(reply: Reply) -> bytes:
-    """For a durable job. The fields of `News` that a client of 0.3.0 lacks follow as a second pickle, which it does not read."""
+    """For a durable job. The later fields of `News` follow by name in a second pickle, so that a reader can skip those that it lacks."""
     later = {"looks": reply.news.looks, "removed": reply.news.removed, "lost": reply.news.lost}
     earlier = Deferred(News, reply.news.versions, reply.news.distributions, reply.news.notes, reply.news.temporary_files)
     return encode(reply._replace(news=cast(News, earlier))) + pickle.dumps(later, pickle.HIGHEST_PROTOCOL)

@@ -14,7 +14,7 @@ import textwrap
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from email.message import Message
 from typing import Any, TypeVar
 from urllib.parse import quote, urlencode
@@ -22,6 +22,7 @@ from urllib.parse import quote, urlencode
 from .._errors import CoterieError, log
 from ._discovery import Endpoint, host_of, is_safe_url
 from ._http import Connections, Response, is_compressible, is_remote
+from ._release import is_supported, require_supported
 from ._ssh import SSH
 from ._ssh_address import is_ssh
 from ._tunnel import tunnel
@@ -40,7 +41,7 @@ _DEFAULT_TIMEOUT = 30.0
 _RENEWAL_LAG_SECONDS = 5.0
 _STORED_BYTES_PER_SECOND = 5e6
 _MEMBERS_SECONDS = 60.0
-#: With this header a client asks for compressed answers, and a node replies that it takes compressed shards.
+#: With this header a client asks for compressed answers.
 _ACCEPTS = "Coterie-Accept-Encoding"
 _COMPRESSED_BYTES = 16 << 10
 #: All requests of a connection together say at most this often why they wait.
@@ -114,7 +115,6 @@ class _Shared:
     url: str
     urls: list[str]
     session: _Session
-    takes_gzip: dict[str, bool] = field(default_factory=dict)
     #: Known only behind `ssh://` addresses.
     cluster_id: str | None = None
     members_due: float = 0.0
@@ -175,20 +175,28 @@ class Transport:
         self._shared.is_closed = True
         self._session.connections.close()
 
-    def learn_members(self) -> None:
-        """Adds the cluster's live members to the nodes to fail over to. It asks each known node at most once."""
+    def connect(self) -> None:
+        """Makes the first request, and refuses a node that is too old."""
+        # The list does not say which member has answered. An old one in it may be off, or refused by the others.
+        if not all(map(is_supported, self._learn_members())):
+            version = self.call("GET", "/v1/version", timeout=0)
+            require_supported(self.url, version)
+
+    def _learn_members(self) -> list[dict[str, Any]]:
+        """Returns the members, and adds the live ones to the nodes to fail over to. It asks each known node at most once."""
         self._shared.members_due = time.monotonic() + _MEMBERS_SECONDS
-        members = self.call("GET", "/v1/members", timeout=0)["members"]
+        members: list[dict[str, Any]] = self.call("GET", "/v1/members", timeout=0)["members"]
         if is_ssh(self.url):
             self._shared.members_due = math.inf  # Only the user knows the names of other hosts for ssh.
-            return
+            return members
         scheme = self.url.partition(":")[0]
         found = [
             f"{scheme}://{host_of(member['address'])}:{member['httpPort']}"
             for member in members
-            if member.get("httpPort") and member["state"] == "alive"
+            if member.get("httpPort") and member["state"] == "alive" and is_supported(member)
         ]
         self._shared.urls = list(dict.fromkeys([*self._endpoint.urls, self.url, *filter(is_safe_url, found)]))
+        return members
 
     def call(
         self,
@@ -252,7 +260,7 @@ class Transport:
         shared, progressed_at = self._shared, time.monotonic()
         if progressed_at > shared.members_due and not shared.is_offline:
             with contextlib.suppress(CoterieError):  # The request itself reports an outage.
-                self.learn_members()
+                self._learn_members()
                 progressed_at = time.monotonic()
         is_work, limit = self.wait_limit.waits_offline and timeout is None, self.timeout if timeout is None else timeout
         given = max(self.timeout, LEAST_SILENCE_SECONDS) if self._is_timeout_given else math.inf
@@ -328,28 +336,22 @@ class Transport:
         shared, headers = self._shared, headers | {"Authorization": f"Bearer {self._token(url, watch)}"}
         size, headers = (len(content), headers) if isinstance(content, bytes) else (content.size, headers | content.headers)
         silence += size / _STORED_BYTES_PER_SECOND
-        # By default a space would become a plus sign, which nodes take literally.
-        target = f"{path}?{urlencode(query, quote_via=quote)}" if query else path
-        while True:
-            body, encodings = self._encoded(content, url, path)
-            with self._session.connections.request(url, method, target, headers | encodings, body, silence, watch) as response:
-                if response.status != 401:  # The renewal may still wait for the network.
-                    shared.answered_at = time.monotonic()
-                    if shared.is_offline:
-                        shared.online_since, shared.is_offline = shared.answered_at, False
-                shared.takes_gzip[url] = _ACCEPTS in response.headers
-                if response.status == 400 and "Content-Encoding" in encodings and not shared.takes_gzip[url]:
-                    continue  # The node has returned to an earlier release.
-                try:
-                    if not 200 <= response.status < 300:
-                        raise _error_of(response, f"{method} {url}{target}")
-                    yield response
-                    return
-                except CoterieError as error:
-                    # 403 is for a valid token that lacks a right.
-                    if error.code == "notAllowed" and (response.status != 403 or " expired at " in error.message):
-                        raise _TokenRefused(error) from None
-                    raise
+        target = f"{path}?{urlencode(query)}" if query else path
+        body, encodings = _encoded(content, url, path)
+        with self._session.connections.request(url, method, target, headers | encodings, body, silence, watch) as response:
+            if response.status != 401:  # The renewal may still wait for the network.
+                shared.answered_at = time.monotonic()
+                if shared.is_offline:
+                    shared.online_since, shared.is_offline = shared.answered_at, False
+            try:
+                if not 200 <= response.status < 300:
+                    raise _error_of(response, f"{method} {url}{target}")
+                yield response
+            except CoterieError as error:
+                # 403 is for a valid token that lacks a right.
+                if error.code == "notAllowed" and (response.status != 403 or " expired at " in error.message):
+                    raise _TokenRefused(error) from None
+                raise
 
     def _token(self, url: str, watch: Watch) -> str:
         if not is_ssh(url):
@@ -393,16 +395,6 @@ class Transport:
             shared.reminder_due = now + _REMINDER_SECONDS
             log.warning("coterie: waiting up to %.0f s more for the cluster: %s", limit - failures.spent, self._outage(failures))
 
-    def _encoded(self, content: bytes | Body, url: str, path: str) -> tuple[bytes | Iterator[bytes], dict[str, str]]:
-        """The body for this node, and the headers about compression."""
-        headers = {_ACCEPTS: "gzip"} if is_remote(url) else {}
-        if not isinstance(content, bytes):
-            return content.chunks(), headers
-        is_taken = self._shared.takes_gzip.get(url) and path.endswith(("/shards", "/direct"))
-        if is_taken and len(content) >= _COMPRESSED_BYTES and is_compressible(content):
-            return gzip.compress(content, 1, mtime=0), headers | {"Content-Encoding": "gzip"}
-        return content, headers
-
     def _outage(self, failures: Failures) -> CoterieError:
         errors, hosts = list(failures.by_url.values()), self._endpoint.hosts
         for error in errors:
@@ -420,6 +412,16 @@ class Transport:
         return CoterieError("noCluster", f"no node of {self._endpoint.origin} answers: {reasons}", hint)
 
 
+def _encoded(content: bytes | Body, url: str, path: str) -> tuple[bytes | Iterator[bytes], dict[str, str]]:
+    """The body for this node, and the headers about compression."""
+    headers = {_ACCEPTS: "gzip"} if is_remote(url) else {}
+    if not isinstance(content, bytes):
+        return content.chunks(), headers
+    if is_remote(url) and path.endswith(("/shards", "/direct")) and len(content) >= _COMPRESSED_BYTES and is_compressible(content):
+        return gzip.compress(content, 1, mtime=0), headers | {"Content-Encoding": "gzip"}
+    return content, headers
+
+
 def _error_of(response: Response, request: str) -> CoterieError:
     body = response.body()
     try:
@@ -428,6 +430,5 @@ def _error_of(response: Response, request: str) -> CoterieError:
         text = body.decode("utf-8", "replace")[:200].strip()
         if response.status in (401, 403):
             return CoterieError("notAllowed", f"{request}: {text}")
-        # A node of an older release has only the routes that read, so another node may do better.
-        code = "unavailable" if response.status in (405, 502, 503, 504) else "failed"
-        return CoterieError(code, f"{request} got status {response.status}: {text}", "is it a node of a current Coterie release?")
+        code = "unavailable" if response.status in (502, 503, 504) else "failed"
+        return CoterieError(code, f"{request} got status {response.status}: {text}", "is it a Coterie node?")

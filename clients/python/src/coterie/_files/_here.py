@@ -8,11 +8,10 @@ import posixpath
 import sys
 import time
 import warnings
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
 
-from .._errors import CoterieError, JobWarning
+from .._errors import JobWarning
 from ._archive import StrPath
 from ._windows import is_windows, with_slashes
 
@@ -76,15 +75,6 @@ def _umask() -> int:
     return mask
 
 
-def with_umask(create: Callable[[Mapping[str, object]], Any], body: Mapping[str, object]) -> Any:
-    """Calls `create` with the request for a job, to which it adds this process's umask if the job has `here`."""
-    if "here" not in body or (mask := _umask()) == 0o022:
-        return create(body)
-    try:
-        return create({**body, "hereUmask": mask})
-    except CoterieError as error:
-        # A console of an earlier release refuses the field, with this sentence.
-        if error.code != "badInput" or "unknown field hereUmask" not in str(error):
-            raise
-    warnings.warn(f"this cluster's release gives jobs the umask 022, not your {mask:03o}; upgrade it", JobWarning, stacklevel=5)
-    return create(body)
+def umask_field(request: Mapping[str, object]) -> dict[str, int]:
+    """The field `hereUmask`, if the job has `here` and this process has another umask than the nodes' default."""
+    return {"hereUmask": mask} if "here" in request and (mask := _umask()) != 0o022 else {}

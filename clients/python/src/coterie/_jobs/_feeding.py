@@ -16,7 +16,7 @@ from .._connection._upload import Upload
 from .._connection._wait_limit import WaitLimit
 from .._errors import CoterieError, log
 from .._files._archive import Tree, pack
-from .._files._here import with_umask
+from .._files._here import umask_field
 from ._job import Job
 from ._pieces import send
 
@@ -28,11 +28,7 @@ _OFFERED_BYTES = 1 << 20
 
 def is_abandoned(status: Mapping[str, Any]) -> bool:
     """Whether the cluster has cancelled the job because its client was silent."""
-    # A cluster below feature level 4 records no cause, only a sentence that its releases cannot change any more.
-    return status["state"] == "cancelled" and any(
-        failure["cause"] == "clientGone" if "cause" in failure else "client was gone" in str(failure["error"])
-        for failure in status["failures"]
-    )
+    return status["state"] == "cancelled" and any(failure.get("cause") == "clientGone" for failure in status["failures"])
 
 
 class FedJob(Job):
@@ -58,7 +54,7 @@ class FedJob(Job):
                 except CoterieError as error:
                     if error.code in ("noCluster", "notAllowed"):
                         raise
-                    # It is too late, or the cluster's release cannot do it. The caller reports the job's end.
+                    # It is too late. The caller reports the job's end.
                     log.info("coterie: job %s cannot be resumed: %s", self.id, error)
                     self._is_refused = True
             return self._resumed_at >= since
@@ -134,7 +130,7 @@ def opening(transport: Transport, options: Mapping[str, object], tree: Tree) -> 
     transport = transport.patient()
     with pack(tree) as archive:
         body = {"name": f"python-{secrets.token_hex(6)}"} | {key: value for key, value in options.items() if value is not None}
-        job = FedJob(transport, with_umask(lambda fields: _create(transport, fields), body | {"open": True}))
+        job = FedJob(transport, _create(transport, {**body, **umask_field(body), "open": True}))
         try:
             with job.kept_alive():
                 if tree:

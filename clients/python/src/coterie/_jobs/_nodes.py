@@ -62,7 +62,7 @@ class LeftOut:
         for member in transport.call("GET", "/v1/members")["members"]:
             if _CONTAINER_TAGS & member["tags"].keys():
                 continue
-            name, is_ready = member["name"], member.get("condition", member["state"]) in ("healthy", "alive") and not member["cordoned"]
+            name, is_ready = member["name"], member["condition"] == "healthy" and not member["cordoned"]
             if is_ready and name not in self.reasons and on.get(_HOSTNAME, name) == name and tags.items() <= member["tags"].items():
                 return {**on, _HOSTNAME: name}
         return None

@@ -159,7 +159,7 @@ def _shorter_bodies(transport: Transport, job: str, upload: Upload) -> Iterator[
     try:
         decompressed = _decompressed_body(transport, job, upload)
         known = _known(transport, job, stretches)
-    except CoterieError:  # A node of an earlier release, or an outage, which the upload itself waits for.
+    except CoterieError:  # An outage, which the upload itself waits for.
         return
     # A known piece may belong to a job that is being deleted, and then the upload starts again. A small saving is not worth that.
     if sum(stretch.size for stretch in stretches if stretch.sha256 in known) < upload.size * _LEAST_SAVING:

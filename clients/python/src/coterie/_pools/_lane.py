@@ -311,7 +311,7 @@ class Lane:
                 has_reached_root = _direct.receive(self._transport, self.job._path, self)
             except GaveUp:
                 return
-            except Exception as error:  # An older cluster has no such route. Stored batches report every other problem.
+            except Exception as error:  # Stored batches report the problem, if it concerns them too.
                 if not (isinstance(error, CoterieError) and error.code == "conflict"):
                     return log.debug("coterie: job %s stores all further batches: %s", self.job.id, error)
                 has_reached_root = False  # The job has ended, but may be resumed.

@@ -18,8 +18,6 @@ from .._jobs._pieces import send
 #: The fields that a keeping job copies, so that a node finds the same cached setup for it.
 _SETUP_FIELDS = ("setup", "cacheSetup", "env", "image", "nodeSelector", "copies")
 _KEEPER_SECONDS = 10.0
-#: `FeatureLevel.fileLayers` in the nodes' table of levels.
-_LAYERS_LEVEL = 3
 
 
 @dataclass
@@ -40,8 +38,6 @@ class Layer:
 @contextlib.contextmanager
 def opening_with(transport: Transport, fields: Mapping[str, object], tree: Tree, layers: Sequence[Layer]) -> Iterator[FedJob]:
     """Like `opening`. The job gets the first layer. The files of the others stay in its own archive, whose upload finds their pieces."""
-    if layers and not _takes_layers(transport):
-        fields, tree, layers = {**fields, "cacheSetup": None}, layers[0].tree() | tree, []
     for layer in layers[1:]:
         _keep(transport, {**fields, "cacheSetup": None}, layer, only_if_new=True)
     own = {name: source for name, source in tree.items() if not (layers and name in layers[0].paths)}
@@ -53,15 +49,6 @@ def opening_with(transport: Transport, fields: Mapping[str, object], tree: Tree,
             if (is_new or fields["cacheSetup"] and not _local_cache.load(setup)) and _keep(transport, fields, layer, only_if_new=False):
                 _local_cache.store(setup, True)
         yield job
-
-
-def _takes_layers(transport: Transport) -> bool:
-    try:
-        return bool(transport.patient().call("GET", "/v1/version").get("usableFeatureLevel", 0) >= _LAYERS_LEVEL)
-    except CoterieError as error:
-        if error.code != "notAllowed":
-            raise
-        return False
 
 
 def _attach(job: FedJob, layer: Layer) -> bool:
