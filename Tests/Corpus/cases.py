@@ -9,9 +9,10 @@ from pathlib import Path
 from typing import Any, Self
 
 from cluster import RELEASES, Failure
+from releases import PREVIOUS
 
 FOLDER = Path(__file__).parent
-RECORDING = "corpus.json"
+RECORDING = RELEASES / PREVIOUS / "corpus.json"
 DIGEST_DIGITS = 12
 
 
@@ -61,15 +62,14 @@ class Result:
 
 @dataclass(frozen=True)
 class Record:
-    """What one release gave for one case."""
+    """What the previous release gave for one case."""
 
     #: That of the case when it was recorded.
     digest: str
-    #: None if the release refused an option that it did not have.
-    result: Result | None
+    result: Result
 
 
-#: The records of one release, by the name of their case.
+#: The records, by the name of their case.
 Recording = dict[str, Record]
 
 
@@ -87,17 +87,13 @@ def load_cases() -> dict[str, Case]:
     return cases
 
 
-def load_recordings() -> dict[str, Recording]:
-    """Returns them by release."""
-    def record(document: dict[str, Any]) -> Record:
-        return Record(document["digest"], None if document.get("refused") else Result.decode(document))
-
-    return {path.parent.name: {name: record(document) for name, document in json.loads(path.read_text(encoding="utf-8")).items()}
-            for path in sorted(RELEASES.glob(f"*/{RECORDING}"))}
+def load_recording() -> Recording:
+    """Empty until the release is recorded."""
+    documents = json.loads(RECORDING.read_text(encoding="utf-8")) if RECORDING.exists() else {}
+    return {name: Record(document["digest"], Result.decode(document)) for name, document in documents.items()}
 
 
-def save_recording(release: str, recording: Recording) -> None:
-    documents = {name: {"digest": record.digest} | (record.result.encode() if record.result else {"refused": True})
-                 for name, record in sorted(recording.items())}
-    (RELEASES / release).mkdir(exist_ok=True)
-    (RELEASES / release / RECORDING).write_text(json.dumps(documents, indent=1, ensure_ascii=False) + "\n", encoding="utf-8")
+def save_recording(recording: Recording) -> None:
+    documents = {name: {"digest": record.digest} | record.result.encode() for name, record in sorted(recording.items())}
+    RECORDING.parent.mkdir(exist_ok=True)
+    RECORDING.write_text(json.dumps(documents, indent=1, ensure_ascii=False) + "\n", encoding="utf-8")

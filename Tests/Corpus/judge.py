@@ -1,4 +1,4 @@
-"""Decides which differences from the recordings are breaks."""
+"""Decides which differences from the recording are breaks."""
 
 import textwrap
 import tomllib
@@ -13,23 +13,21 @@ ACCEPTED = FOLDER / "accepted.toml"
 
 @dataclass(frozen=True)
 class Accepted:
-    """One case's accepted difference from one release."""
+    """One case's accepted difference from the previous release."""
 
     case: str
-    release: str
     reason: str
-    #: The result that is now expected, or the release that gave it.
-    now: Result | str
+    #: The result that is expected instead.
+    now: Result
 
 
 def parse_accepted(document: dict[str, Any]) -> list[Accepted]:
     entries = []
     for number, table in enumerate(document.get("difference", []), 1):
         try:
-            now = table["now"] if isinstance(table["now"], str) else Result(**table["now"])
-            entries += [Accepted(case, table["release"], " ".join(table["reason"].split()), now) for case in table["cases"]]
+            entries += [Accepted(case, " ".join(table["reason"].split()), Result(**table["now"])) for case in table["cases"]]
         except (KeyError, TypeError) as error:
-            raise Failure(f"{ACCEPTED}: difference {number} needs `cases`, `release`, `reason` and `now`: {error}") from None
+            raise Failure(f"{ACCEPTED}: difference {number} needs `cases`, `reason` and `now`: {error}") from None
     return entries
 
 
@@ -44,60 +42,41 @@ def with_difference(title: str, expected: Result, actual: Result) -> str:
 @dataclass(frozen=True)
 class Judge:
     cases: dict[str, Case]
-    recordings: dict[str, Recording]
+    recording: Recording
     accepted: list[Accepted]
 
-    def recorded(self, name: str, release: str) -> Result | None:
-        record = self.recordings.get(release, {}).get(name)
-        return record.result if record else None
-
-    def entries(self, name: str, release: str) -> list[Accepted]:
-        return [entry for entry in self.accepted if entry.case == name and entry.release == release]
-
-    def expected(self, entry: Accepted) -> Result | None:
-        return self.recorded(entry.case, entry.now) if isinstance(entry.now, str) else entry.now
-
-    def is_listed(self, name: str) -> bool:
-        return any(entry.case == name for entry in self.accepted)
+    def entries(self, name: str) -> list[Accepted]:
+        return [entry for entry in self.accepted if entry.case == name]
 
     def breaks(self, name: str, actual: Result) -> list[str]:
-        """One text for each release that `actual` contradicts."""
-        found = []
-        for release in self.recordings:
-            if entries := self.entries(name, release):
-                expected, title = self.expected(entries[0]), f"not the result that {ACCEPTED.name} expects instead of {release}'s"
-            else:
-                expected, title = self.recorded(name, release), f"unlisted difference from {release}"
-            if expected and expected != actual:
-                found.append(with_difference(title, expected, actual))
-        return found
+        """Says how `actual` differs from what is expected. A case without a record is among the `recording_problems`."""
+        if entries := self.entries(name):
+            expected, title = entries[0].now, f"not the result that {ACCEPTED.name} expects"
+        elif name in self.recording:
+            expected, title = self.recording[name].result, "unlisted difference from the previous release"
+        else:
+            return []
+        return [] if expected == actual else [with_difference(title, expected, actual)]
 
     def recording_problems(self) -> list[str]:
-        """Finds the cases that the recordings do not pin, and records without a case."""
-        found = []
-        for release, recording in self.recordings.items():
-            remedy = f"run scripts/check corpus --record {release} with that release's programs"
-            found += [f"{name} is recorded for {release}, but is no case: {remedy}" for name in recording if name not in self.cases]
-            found += [f"{name} is new or edited: {remedy}" for name, case in self.cases.items()
-                      if name not in recording or recording[name].digest != case.digest]
+        """Finds the cases that the recording does not pin, and records without a case."""
+        remedy = "run scripts/check corpus --record with the previous release's programs"
+        found = [f"{name} is recorded, but is no case: {remedy}" for name in self.recording if name not in self.cases]
         for name, case in self.cases.items():
-            results = [result for release in self.recordings if (result := self.recorded(name, release))]
-            if not any(result.exit == 0 or case.fails for result in results) and not self.is_listed(name):
-                found.append(f"{name} works in no release: correct it, or mark it with `fails = true`")
+            if name not in self.recording or self.recording[name].digest != case.digest:
+                found.append(f"{name} is new or edited: {remedy}")
+            elif self.recording[name].result.exit != 0 and not case.fails and not self.entries(name):
+                found.append(f"{name} fails in the previous release: correct it, list its result in {ACCEPTED.name}, or mark it with `fails = true`")
         return found
 
     def stale_entries(self) -> list[str]:
-        return [f"{ACCEPTED.name}: the entry of {entry.case} for {entry.release} {problem}"
-                for entry in self.accepted if (problem := self.staleness(entry))]
+        return [f"{ACCEPTED.name}: the entry of {entry.case} {problem}" for entry in self.accepted if (problem := self.staleness(entry))]
 
     def staleness(self, entry: Accepted) -> str | None:
-        old, expected = self.recorded(entry.case, entry.release), self.expected(entry)
-        if entry.case not in self.cases or not old:
+        if entry.case not in self.cases or entry.case not in self.recording:
             return "names no recorded result"
-        if not expected:
-            return f"expects the result of {entry.now}, which has none"
-        if old == expected:
-            return "expects what that release gave, so remove it"
-        if len(self.entries(entry.case, entry.release)) > 1:
+        if self.recording[entry.case].result == entry.now:
+            return "expects what the previous release gave, so remove it"
+        if len(self.entries(entry.case)) > 1:
             return "is there twice"
         return None if entry.reason else "has no reason"

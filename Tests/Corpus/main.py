@@ -1,22 +1,21 @@
-"""Runs a corpus of ordinary jobs, and compares the results with those that earlier releases gave. Needs root.
+"""Runs a corpus of ordinary jobs, and compares the results with those that the previous release gave. Needs root.
 
-The cases are in Tests/Corpus/cases, the accepted differences in Tests/Corpus/accepted.toml, and the recordings in
+The cases are in Tests/Corpus/cases, the accepted differences in Tests/Corpus/accepted.toml, and the recording in
 testdata/releases/COMMIT/corpus.json. docs/internals/development.md describes them.
 """
 
 import argparse
 import fnmatch
 import os
-import subprocess
 import sys
 import textwrap
 import time
-from collections.abc import Iterator
 from pathlib import Path
 from xml.etree import ElementTree
 
-from cases import Case, Record, load_cases, load_recordings, save_recording
-from cluster import REPOSITORY, TIMEOUT, Failure, default_binaries, new_parser, program_directory, require_root, run_script, workspace
+import releases
+from cases import Case, Record, load_cases, load_recording, save_recording
+from cluster import REPOSITORY, Failure, default_binaries, new_parser, program_directory, require_root, run_script
 from judge import Judge, load_accepted, with_difference
 from runner import Run, run_cases
 
@@ -29,13 +28,11 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("patterns", nargs="*", metavar="PATTERN", help="only the cases whose names match, such as 'streams/*'")
     parser.add_argument("--binaries", metavar="DIR", default=default_binaries(), help="the programs (default: $COTERIE_BINARIES, or .build/release)")
     parser.add_argument("--python-client", type=Path, default=REPOSITORY / "clients/python", metavar="DIR",
-                        help="another Python client, such as an earlier release's")
+                        help="another Python client, such as the previous release's")
     parser.add_argument("--parallel", type=int, default=4, metavar="N", help="cases at a time (default 4)")
     parser.add_argument("--verbose", action="store_true", help="print a line for each case, and its warnings")
     parser.add_argument("--junit-xml", type=Path, metavar="FILE", help="write a report with one test for each case")
-    mode = parser.add_mutually_exclusive_group()
-    mode.add_argument("--record", metavar="COMMIT", help="record the new and edited cases; --binaries must name that release's programs")
-    mode.add_argument("--compare", nargs=2, metavar=("OLD", "NEW"), help="only print the differences between two recordings")
+    parser.add_argument("--record", action="store_true", help="record the new and edited cases; --binaries must name the previous release's programs")
     return parser.parse_args()
 
 
@@ -65,7 +62,7 @@ def write_junit(path: Path, problems: dict[str, list[str]]) -> None:
 
 def check(judge: Judge, cases: list[Case], options: argparse.Namespace) -> int:
     begun = time.monotonic()
-    problems = {"the recordings": judge.recording_problems(), "the accepted differences": judge.stale_entries()}
+    problems = {"the recording": judge.recording_problems(), "the accepted differences": judge.stale_entries()}
     for title, texts in problems.items():
         if texts:
             show("✘", title, texts)
@@ -77,7 +74,7 @@ def check(judge: Judge, cases: list[Case], options: argparse.Namespace) -> int:
             show("✘", name, problems[name] + stderr_tail(run))
             continue
         # A listed case may have a result that deserves its warning.
-        is_correct = not run.case.fails and not judge.is_listed(name)
+        is_correct = not run.case.fails and not judge.entries(name)
         if is_correct:
             correct.append(run)
         if options.verbose:
@@ -86,68 +83,38 @@ def check(judge: Judge, cases: list[Case], options: argparse.Namespace) -> int:
         warning = sorted(run.case.name for run in correct if run.warnings)
         print(f"{len(warning)} of {len(correct)} correct cases warn ({len(warning) / len(correct):.1%})", *warning, sep="\n    ")
     broken = sum(bool(problems[case.name]) for case in cases)
-    print(f"{len(cases)} cases in {time.monotonic() - begun:.0f} s against {' and '.join(judge.recordings)}, {broken} with an unlisted difference")
+    print(f"{len(cases)} cases in {time.monotonic() - begun:.0f} s against {releases.PREVIOUS}, {broken} with an unlisted difference")
     if options.junit_xml:
         write_junit(options.junit_xml, problems)
     return int(any(problems.values()))
 
 
-def runs_of_release(cases: list[Case], options: argparse.Namespace) -> Iterator[Run]:
-    """Uses the release's own Python client."""
-    with workspace() as directory:
-        archive = subprocess.check_output(["git", "-C", REPOSITORY, "archive", options.record, "clients/python"], timeout=TIMEOUT)
-        subprocess.run(["tar", "-x", "-C", directory], input=archive, check=True, timeout=TIMEOUT)
-        yield from run_cases(cases, program_directory(options.binaries), directory / "clients/python", options.parallel)
-
-
 def record(judge: Judge, cases: list[Case], options: argparse.Namespace) -> int:
-    """Keeps the records of unchanged cases. Records a result only if two clusters have given it."""
-    recording = {name: old for name, old in judge.recordings.get(options.record, {}).items()
-                 if name in judge.cases and old.digest == judge.cases[name].digest}
+    """Keeps the records of unchanged cases. Records a result only if two clusters have given it, with the release's own Python client."""
+    recording = {name: old for name, old in judge.recording.items() if name in judge.cases and old.digest == judge.cases[name].digest}
     missing = [case for case in cases if case.name not in recording]
     unstable = 0
     if missing:
-        first_runs = {run.case.name: run for run in runs_of_release(missing, options)}
-        for run in runs_of_release(missing, options):
+        arguments = missing, program_directory(options.binaries), releases.export() / "clients/python", options.parallel
+        first_runs = {run.case.name: run for run in run_cases(*arguments)}
+        for run in run_cases(*arguments):
             name, first = run.case.name, first_runs[run.case.name]
             if run.result != first.result:
                 unstable += 1
                 show("✘", name, [with_difference("two runs differ", first.result, run.result), *stderr_tail(run)])
                 continue
-            recording[name] = Record(run.case.digest, None if run.is_refused else run.result)
+            recording[name] = Record(run.case.digest, run.result)
             if run.result.exit != 0 and not run.case.fails:
-                show("➜", f"{name} {'is refused' if run.is_refused else 'fails'} in {options.record}", stderr_tail(run))
-    save_recording(options.record, recording)
-    print(f"{len(missing) - unstable} cases recorded for {options.record}, {unstable} unstable, {len(recording)} in all")
+                show("➜", f"{name} fails in {releases.PREVIOUS}", stderr_tail(run))
+    save_recording(recording)
+    print(f"{len(missing) - unstable} cases recorded for {releases.PREVIOUS}, {unstable} unstable, {len(recording)} in all")
     return int(unstable > 0)
-
-
-def compare(judge: Judge, cases: list[Case], old: str, new: str) -> int:
-    """Fails if `new` has a difference that is not accepted today."""
-    for release in (old, new):
-        if release not in judge.recordings:
-            raise Failure(f"{release} has no recording; there are {', '.join(judge.recordings)}")
-    listed = unlisted = 0
-    for case in cases:
-        before, after = judge.recorded(case.name, old), judge.recorded(case.name, new)
-        if not before or not after or before == after:
-            continue
-        if reasons := [entry.reason for entry in judge.entries(case.name, old) if judge.expected(entry) == after]:
-            listed += 1
-            show("➜", case.name, [with_difference(f"accepted: {reasons[0]}", before, after)])
-        else:
-            unlisted += 1
-            show("✘", case.name, [with_difference("unlisted", before, after)])
-    print(f"{len(cases)} cases, {listed + unlisted} differ between {old} and {new}: {listed} accepted, {unlisted} unlisted")
-    return int(unlisted > 0)
 
 
 def main() -> int:
     options = parse_options()
-    judge = Judge(load_cases(), load_recordings(), load_accepted())
+    judge = Judge(load_cases(), load_recording(), load_accepted())
     cases = select(judge.cases, options.patterns)
-    if options.compare:
-        return compare(judge, cases, *options.compare)
     if os.geteuid() != 0 and options.junit_xml:
         options.junit_xml.write_text('<testsuite><testcase classname="corpus" name="all"><skipped message="needs root"/></testcase></testsuite>')
         return 0

@@ -19,8 +19,6 @@ from cluster import Cluster
 CASE_SECONDS = 300
 #: A returned file that is larger is recorded by its digest.
 LARGEST_QUOTED_FILE = 400
-#: How the command line, the HTTP API and Python refuse an option that they do not have.
-REFUSAL = re.compile(r"[Uu]nknown (option|field)|unexpected keyword argument|'Cluster' object has no attribute")
 WARNING = re.compile(r'(?m)^coterie: .*|(?i:^coterie-warning:).*|"warnings":\[".*|\b(?:Job|Version)Warning: .*')
 #: Cases take turns on the cores, and say so.
 WAIT = re.compile(r"\bwaits\b")
@@ -32,10 +30,6 @@ class Run:
     result: Result
     stderr: str
     seconds: float
-
-    @property
-    def is_refused(self) -> bool:
-        return self.result.exit != 0 and REFUSAL.search(self.stderr) is not None
 
     @property
     def warnings(self) -> list[str]:

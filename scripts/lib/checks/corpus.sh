@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs a corpus of ordinary jobs, and compares the results with those of earlier releases. Needs root.
-#   scripts/check corpus [--binaries DIR] [--parallel N] [--record COMMIT | --compare OLD NEW] [PATTERN…]
+# Runs a corpus of ordinary jobs, and compares the results with those of the previous release. Needs root.
+#   scripts/check corpus [--binaries DIR] [--parallel N] [--record] [PATTERN…]
 set -euo pipefail
 repository=$(realpath "$(dirname "$0")/../../..")
 python=$repository/.build/pytest/bin/python
