@@ -1,4 +1,4 @@
-// Nothing that a release offered may disappear by accident. The lists are the output of scripts/lib/release_surface.py for the programs of that release.
+// Nothing that the previous release documented may disappear by accident. scripts/lib/release_pins.py has recorded the lists.
 // ReleasedClientAPI.swift does the same for the Swift library.
 import Foundation
 import TestSupport
@@ -6,9 +6,7 @@ import Testing
 
 extension Integration {
     @Suite struct Surface {
-        private static let releases = [
-            "cf94399", "f179d1b", "998d45ee", "7b2c6727", "ce0d12e9", "7e7d89d6", "02bfb184",
-        ]
+        private static let previous = "02bfb184"
 
         /// Only scripts/build-release gives a program its commit. In a debug build the key is there, but null.
         #if DEBUG
@@ -26,13 +24,11 @@ extension Integration {
                 // A key that was null in the release is pinned without a type.
                 let offered = Set(listed.lines + listed.lines.map { $0.components(separatedBy: " = ")[0] })
                     .union(Surface.onlyInReleaseBuilds)
-                for release in Surface.releases {
-                    let path = "\(ReleaseFixture.releases)/\(release)/surface-\(part).txt"
-                    let pinned = try String(contentsOfFile: path, encoding: .utf8).split(separator: "\n")
-                    try #require(!pinned.isEmpty)
-                    let missing = pinned.filter { !offered.contains(String($0)) }
-                    #expect(missing.isEmpty, "\(release) had:\n\(missing.joined(separator: "\n"))")
-                }
+                let path = "\(ReleaseFixture.releases)/\(Surface.previous)/surface-\(part).txt"
+                let pinned = try String(contentsOfFile: path, encoding: .utf8).split(separator: "\n")
+                try #require(!pinned.isEmpty)
+                let missing = pinned.filter { !offered.contains(String($0)) }
+                #expect(missing.isEmpty, "\(Surface.previous) had:\n\(missing.joined(separator: "\n"))")
             }
         }
 

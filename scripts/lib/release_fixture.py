@@ -6,12 +6,13 @@ DIRECTORY/state.tar.gz holds:
   stopped/    the same directory after an orderly stop
   saved.snap  the output of `snapshot save`
   restored/   the data directory that `snapshot restore` made of it, which has a snapshot instead of a log
-  unfinished/ from feature level 4, the running agent of another cluster, with a worker node and jobs that wait
-  hosted/     from feature level 5, the stopped node of a third cluster, which `up --hosts` has started twice
-  interrupted/, crowded/, containers/   from feature level 6, the running agents of release_clusters.py
+  unfinished/ the running agent of another cluster, with a worker node and jobs that wait
+  hosted/     the stopped node of a third cluster, which `up --hosts` has started twice
+  interrupted/, crowded/, containers/   the running agents of release_clusters.py
   scheduled/  the running agent of a cluster whose CronJob submits jobs
   *.key       the keys of these throwaway clusters
 DIRECTORY/answers.json holds what the release itself said about the first cluster, and answers-NAME.json about the last four.
+The fixtures of earlier releases lack the parts that came later.
 """
 
 import json
@@ -25,23 +26,18 @@ from typing import Any
 
 from cluster import TIMEOUT, Client, Node, isolate_mounts, new_parser, program_directory, run_script, stop, workspace
 from release_clusters import LEVEL_6_NODES, scheduled_node
-from release_state import has_level, has_levels, hosted_data, populated_node, unfinished_node
+from release_state import hosted_data, populated_node, unfinished_node
 
-QUESTIONS = ["queue list", "gather list", "get pods", *(f"queue peek {job}" for job in range(2, 8))]
-LEVEL_1_QUESTIONS = [
+JOBS = [
+    "table", "merged", "mend", "cached", "sheet", "misaligned", "pieces", "stage", "reused", "report", "halfway", "broken", "blocked", "tagged",
+    "superseded", "refreshed", "unprepared", "samples", "upper", "joined", "traced", "columns", "inherited", "saved", "updated", "settled",
+]
+QUESTIONS = [
+    "queue list", "gather list", "get pods", *(f"queue peek {job}" for job in range(2, 8)),
     "credential list", "key list", "image list", "rollout history deployment/rolled",
     "get deployments", "get statefulsets", "get daemonsets", "get jobs", "get cronjobs", "get workqueues",
     "get leaderelections", "get services", "get pvc", "get configmaps", "get secrets",
-]
-LEVEL_2_QUESTIONS = ["queue settings mail", *(f"gather show {job}" for job in ("table", "merged", "mend"))]
-LEVEL_3_QUESTIONS = [f"gather show {job}" for job in ("cached", "sheet", "misaligned")]
-LEVEL_4_QUESTIONS = [f"gather show {job}" for job in (
-    "pieces", "stage", "reused", "report", "halfway", "broken", "blocked", "tagged", "superseded", "refreshed", "unprepared",
-)]
-LEVEL_5_QUESTIONS = [f"gather show {job}" for job in ("samples", "upper", "joined", "traced")]
-LEVEL_6_QUESTIONS = [f"gather show {job}" for job in ("columns", "inherited")]
-LEVEL_7_QUESTIONS = [
-    *(f"gather show {job}" for job in ("saved", "updated", "settled")), "rollout history deployment/judged",
+    "queue settings mail", *(f"gather show {job}" for job in JOBS), "rollout history deployment/judged",
 ]
 # These change with time, with the directory, in a restore, or when the pods start again.
 VOLATILE = {
@@ -101,24 +97,8 @@ def record(programs: Path, target: Path) -> None:
         with populated_node(programs, directory) as node:
             client = node.client
             client.run("cordon", node.name)
-            questions = list(QUESTIONS)
-            if has_levels(client):
-                client.run("upgrade", "hold")
-                questions += LEVEL_1_QUESTIONS
-            if has_level(client, 2):
-                questions += LEVEL_2_QUESTIONS
-            if has_level(client, 3):
-                questions += LEVEL_3_QUESTIONS
-            has_level_4, has_level_5, has_level_6 = (has_level(client, level) for level in (4, 5, 6))
-            if has_level_4:
-                questions += LEVEL_4_QUESTIONS
-            if has_level_5:
-                questions += LEVEL_5_QUESTIONS
-            if has_level_6:
-                questions += LEVEL_6_QUESTIONS
-            if has_level(client, 7):
-                questions += LEVEL_7_QUESTIONS
-            answers = {question: stable(client.json(*question.split())) for question in questions}
+            client.run("upgrade", "hold")
+            answers = {question: stable(client.json(*question.split())) for question in QUESTIONS}
             client.run("snapshot", "save", "saved.snap")
             answers["snapshot inspect saved.snap"] = stable(client.json("snapshot", "inspect", "saved.snap"))
             add_running(archive, node, "crashed")
@@ -126,19 +106,17 @@ def record(programs: Path, target: Path) -> None:
         archive.add(node.data, "stopped", filter=archived)
         Client(programs, directory).run("snapshot", "restore", "saved.snap", "--data", "restored")
         (directory / "cluster.key").write_bytes((node.data / "keys/cluster.key").read_bytes())
-        if has_level_4:
-            (directory / "unfinished").mkdir()
-            with unfinished_node(programs, directory / "unfinished") as other:
-                add_running(archive, other, "unfinished")
-            other.cluster.key.rename(directory / "unfinished.key")
-        for name, running_node in LEVEL_6_NODES.items() if has_level_6 else ():
+        (directory / "unfinished").mkdir()
+        with unfinished_node(programs, directory / "unfinished") as other:
+            add_running(archive, other, "unfinished")
+        other.cluster.key.rename(directory / "unfinished.key")
+        for name, running_node in LEVEL_6_NODES.items():
             (directory / name).mkdir()
             add_cluster(archive, running_node(programs, directory / name), name, target)
-        if has_level_5:
-            (directory / "laptop").mkdir()
-            hosted = hosted_data(programs, directory / "laptop")
-            archive.add(hosted, "hosted", filter=archived)
-            archive.add(hosted / "keys/cluster.key", "hosted.key", filter=archived)
+        (directory / "laptop").mkdir()
+        hosted = hosted_data(programs, directory / "laptop")
+        archive.add(hosted, "hosted", filter=archived)
+        archive.add(hosted / "keys/cluster.key", "hosted.key", filter=archived)
         for path in [directory / "restored", directory / "saved.snap", *sorted(directory.glob("*.key"))]:
             archive.add(path, path.name, filter=archived)
     save_answers(target / "answers.json", answers)

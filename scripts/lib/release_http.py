@@ -47,7 +47,7 @@ def stream_heads(stream: bytes) -> Iterator[Any]:
             yield head
 
 
-def answered(port: int, token: str, *, has_chains: bool, has_joins: bool) -> list[tuple[str, str, list[Any]]]:
+def answered(port: int, token: str) -> list[tuple[str, str, list[Any]]]:
     """Uses each route. Returns the request, its status and content type, and the JSON documents of its answer."""
     found: list[tuple[str, str, list[Any]]] = []
 
@@ -77,18 +77,16 @@ def answered(port: int, token: str, *, has_chains: bool, has_joins: bool) -> lis
     call("POST /v1/gathers/parts/shards?first=5", b"\0\0\0\1a")
     call("POST /v1/gathers/parts/cancel")
     call("DELETE /v1/gathers/parts")
-    if has_chains:
-        call("PUT /v1/gathers/halfway/retry-files", archive.getvalue())
-        for part in ("stderr", "shards/setup/failed-output"):
-            call(f"GET /v1/gathers/unprepared/{part}")
-        call("POST /v1/gathers", {"name": "source", "leaf": "cat", "open": True})
-        call("POST /v1/gathers", {"name": "consumer", "leaf": "cat", "fromJob": "source", "fileFrom": ["reused"]})
-        call("DELETE /v1/gathers/reused")
-        call("POST /v1/gathers/source/cancel")
-        call("GET /v1/gathers/consumer/wait")
-    if has_joins:
-        for part in ("wait", "timings"):
-            call(f"GET /v1/gathers/joined/{part}")
+    call("PUT /v1/gathers/halfway/retry-files", archive.getvalue())
+    for part in ("stderr", "shards/setup/failed-output"):
+        call(f"GET /v1/gathers/unprepared/{part}")
+    call("POST /v1/gathers", {"name": "source", "leaf": "cat", "open": True})
+    call("POST /v1/gathers", {"name": "consumer", "leaf": "cat", "fromJob": "source", "fileFrom": ["reused"]})
+    call("DELETE /v1/gathers/reused")
+    call("POST /v1/gathers/source/cancel")
+    call("GET /v1/gathers/consumer/wait")
+    for part in ("wait", "timings"):
+        call(f"GET /v1/gathers/joined/{part}")
     call("POST /v1/queues/over-http/jobs", {"jobs": [{"body": "x"}]})
     job = call("POST /v1/queues/over-http/reserve")["jobs"][0]
     call("POST /v1/reservations", {"jobs": [{"id": job["id"], "lease": job["lease"]}]})

@@ -1,6 +1,6 @@
 """Prints the public surface of the Python client that `import coterie` finds, one item a line.
 
-The client's test_surface.py fails when a line of testdata/releases/*/surface-python.txt is no longer printed.
+release_pins.py records the documented lines of a release, and the client's test_surface.py fails when one of those is no longer printed.
 """
 
 import importlib

@@ -1,4 +1,7 @@
-"""Fills a one-node cluster with every kind of replicated state that its release can hold."""
+"""Fills a one-node cluster with every kind of replicated state.
+
+`add_level_N` adds what came with that feature level, and so is in the fixtures from that level on.
+"""
 
 import contextlib
 import signal
@@ -22,38 +25,24 @@ def populated_node(programs: Path, directory: Path, *, http: bool = False) -> It
     with Cluster(programs, 1, keep_pods=True, http=http, directory=directory) as cluster:
         [node] = cluster.nodes
         client = node.client
+        cluster.await_level()
         add_removed_node(cluster)
         add_jobs(client)
-        if has_level(client, 2):
-            add_level_2(client)
-        if has_level(client, 3):
-            add_level_3(client)
-        if has_level(client, 4):
-            add_level_4(client)
-        if has_level(client, 5):
-            add_level_5(client)
-        if has_level(client, 6):
-            add_level_6(client)
-        if has_level(client, 7):
-            add_level_7(client)
+        add_level_2(client)
+        add_level_3(client)
+        add_level_4(client)
+        add_level_5(client)
+        add_level_6(client)
+        add_level_7(client)
         add_gathers(client)
         client.run("apply", "-f", str(RELEASES / "level-0.yaml"))
-        if has_levels(client):
-            add_level_1(client)
+        add_level_1(client)
         until("all pods have settled", lambda: have_pods_settled(client))
         with client.running("elect", "elect", "billing", "--ttl", "10m", "--", "sleep", "3600"):
             until("both elections are held", lambda: sum(
                 bool(entry["holder"]) for entry in client.json("election", "list")["elections"]
                 if entry["name"] in ("billing", "reporter")) == 2)
             yield node
-
-
-def has_levels(client: Client) -> bool:
-    return "featureLevel" in client.json("status")
-
-
-def has_level(client: Client, level: int) -> bool:
-    return bool(client.json("status").get("featureLevel", {}).get("node", 0) >= level)
 
 
 def add_removed_node(cluster: Cluster) -> None:
@@ -100,7 +89,6 @@ def add_level_1(client: Client) -> None:
 
 def add_level_2(client: Client) -> None:
     """The content of scatter jobs: `table` has a header and files, `merged` a merge, and `mend` a failed shard. And stored logs."""
-    until("feature level 2", lambda: client.json("status")["featureLevel"]["cluster"] >= 2)
     (client.directory / "step.sh").write_text('echo "$1 $2"\n')
     jobs = {
         "table": ("id,note\n1,a\n2,b\n", "--csv", "--lines", "1", "--leaf", 'tee "$COTERIE_OUT/$COTERIE_SHARD.csv"; echo note >&2'),
@@ -117,7 +105,6 @@ def add_level_2(client: Client) -> None:
 
 def add_level_3(client: Client) -> None:
     """`cached` has results in the cache, `sheet` rows and a changed retry, and `misaligned` answers that no retry may keep. And an account."""
-    until("feature level 3", lambda: client.json("status")["featureLevel"]["cluster"] >= 3)
     (client.directory / "sheet.csv").write_text("name,code\none,0\ntwo,65\n")
     jobs: dict[str, tuple[int, str, *tuple[str, ...]]] = {
         "cached": (0, "a\nb\n", "--cache", "--args", "--leaf", "echo $1 $(od -An -N8 -tu8 /dev/urandom)"),
@@ -145,7 +132,6 @@ def run_job(client: Client, name: str, *words: str, stdin: str = "", code: int =
 
 def add_level_4(client: Client) -> None:
     """Chains, and `tagged`, `refreshed` and `unprepared`, which have the other options of level 4 and a failed setup's output."""
-    until("feature level 4", lambda: client.json("status")["featureLevel"]["cluster"] >= 4)
     add_finished_chain(client)
     add_failed_chains(client)
     run_job(client, "tagged", "--stream-leaf", "--tagged", "--parallel", "1", "--leaf", "cat", stdin="a\nb\n")
@@ -181,7 +167,6 @@ def add_level_5(client: Client) -> None:
 
     At this level, the chains of `add_level_4` hold references too.
     """
-    until("feature level 5", lambda: client.json("status")["featureLevel"]["cluster"] >= 5)
     (client.directory / "samples.csv").write_text("sample,code\na,0\nb,0\nc,65\n")
     # Only for a shard of 128 KiB or more does a job note the nodes that store its data.
     run_job(client, "samples", "--rows", "samples.csv", "--min-success", "0.6",
@@ -195,7 +180,6 @@ def add_level_5(client: Client) -> None:
 
 def add_level_6(client: Client) -> None:
     """The intermediate job `columns` has a header, which `inherited` got through `--each`. That job has a failed shard."""
-    until("feature level 6", lambda: client.json("status")["featureLevel"]["cluster"] >= 6)
     run_job(client, "columns", "--intermediate", "--csv", "--lines", "1", "--leaf", "cat", stdin="id,note\n1,a\n2,b\n")
     run_job(client, "inherited", "--each", "columns", "--leaf", '[ "$COTERIE_SHARD" = 0 ] || exit 65; cat', code=7)
 
@@ -205,7 +189,6 @@ def add_level_7(client: Client) -> None:
 
     The Deployment `judged` has a change that failed.
     """
-    until("feature level 7", lambda: client.json("status")["featureLevel"]["cluster"] >= 7)
     manifest = (RELEASES / "level-7.yaml").read_text()
     client.run("apply", "--wait", "-f", "-", stdin=manifest)
     client.run("apply", "-f", "-", stdin=manifest.replace("[sleep, ", '["false", ').replace("Seconds: 600", "Seconds: 2"))
@@ -233,19 +216,18 @@ def add_unsent_logs(client: Client) -> None:
 
 @contextlib.contextmanager
 def unfinished_node(programs: Path, directory: Path) -> Iterator[Node]:
-    """Another cluster, with the state of level 4 that would keep the first from settling.
+    """Another cluster, with the state that would keep the first from settling.
 
     The worker node n1 is drained and off, and n0 is cordoned. So `first` finds no node, and `second` waits for it with the deleted source `gone`.
-    From level 5, `third` and `refreshing` wait for it too, the latter has superseded `outdated`, and the workload `unheard` has unsent logs.
+    `third` and `refreshing` wait for it too, the latter has superseded `outdated`, and the workload `unheard` has unsent logs.
     """
     with Cluster(programs, 1, directory=directory) as cluster:
         [node] = cluster.nodes
         client = node.client
         run_job(client, "gone", "--index", "1", "--leaf", "echo kept")
         cached = ("--cache", "--index", "1", "--leaf", f"echo {RANDOM_NUMBER}")
-        if has_level(client, 5):
-            run_job(client, "outdated", *cached)
-            add_unsent_logs(client)
+        run_job(client, "outdated", *cached)
+        add_unsent_logs(client)
         worker = cluster.add("--worker")
         until("n1 is a learner", lambda: client.json("status")["learners"])
         client.run("drain", "--finish", worker.name)
@@ -253,9 +235,8 @@ def unfinished_node(programs: Path, directory: Path) -> Iterator[Node]:
         client.run("cordon", node.name)
         submit(client, "first", "--index", "1", "--leaf", 'echo late > "$COTERIE_OUT/note"')
         submit(client, "second", "--strict", "--from", "gone", "--file-from", "first", "--leaf", "cat - note")
-        if has_level(client, 5):
-            submit(client, "third", "--each", "first", "--after", "second", "--leaf", "cat note")
-            submit(client, "refreshing", "--refresh", "--after", "first", *cached)
+        submit(client, "third", "--each", "first", "--after", "second", "--leaf", "cat note")
+        submit(client, "refreshing", "--refresh", "--after", "first", *cached)
         client.run("gather", "delete", "gone")
         until("the scheduler has given its reason", lambda: client.json("gather", "show", "first").get("waitingCauses"))
         client.run("upgrade", "hold")
@@ -265,7 +246,7 @@ def unfinished_node(programs: Path, directory: Path) -> Iterator[Node]:
 def hosted_data(programs: Path, directory: Path) -> Path:
     """The data directory of a stopped cluster of `up --hosts`. It has the list of hosts, and the owner's login after a renewal.
 
-    From level 6, it has the setting --login-env and the job `owners`, which uses it.
+    It also has the setting --login-env and the job `owners`, which uses it.
     """
     isolate()
     isolate_mounts()
@@ -279,13 +260,12 @@ def hosted_data(programs: Path, directory: Path) -> Path:
     up = ("up", "--detach", "--no-autostart", "--hosts", "n0", "--data", str(directory))
     client.run(*up)
     try:
-        until("feature level 5", lambda: client.json("status")["featureLevel"]["cluster"] >= 5)
+        until("the feature level has risen", lambda: (level := client.json("status")["featureLevel"])["cluster"] == level["node"])
         client.run(*up)
-        if has_level(client, 6):
-            client.run(*up, "--login-env")
-            # A node of root runs no such job, so it may fail before its client has detached.
-            client.attempt("scatter", "--name", "owners", "--keep", "3650d", "--detach", "--cache", "--index", "1", "--leaf", "echo $HOME")
-            client.run("gather", "show", "owners")
+        client.run(*up, "--login-env")
+        # A node of root runs no such job, so it may fail before its client has detached.
+        client.attempt("scatter", "--name", "owners", "--keep", "3650d", "--detach", "--cache", "--index", "1", "--leaf", "echo $HOME")
+        client.run("gather", "show", "owners")
         client.run("upgrade", "hold")
     finally:
         client.run("down", "coterie")

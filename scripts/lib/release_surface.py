@@ -3,7 +3,7 @@
 
 The part `commands` lists commands, arguments and flags. Hidden ones are left out: they are internal, or only refuse.
 The part `cluster` lists JSON keys with their types, HTTP routes and metrics. It starts a node with pods and needs root.
-SurfaceTests fails when a line of testdata/releases/*/surface-PART.txt is no longer printed.
+release_pins.py records the documented lines of a release, and SurfaceTests fails when one of those is no longer printed.
 """
 
 import contextlib
@@ -18,7 +18,7 @@ from typing import Any
 
 import release_http
 from cluster import RELEASES, TIMEOUT, Client, Node, new_parser, program_directory, run_script, until, workspace
-from release_state import has_level, populated_node
+from release_state import populated_node
 
 ELECTOR_PORT = 14040
 OBJECTS = [
@@ -41,22 +41,21 @@ COMMANDS = [
     "rollout restart deployment/rolled", "scale deployment/web --replicas 1", "delete deployment rolled",
     "cordon n0", "uncordon n0", "upgrade hold", "upgrade finish", "snapshot save saved.snap",
 ]
-LEVEL_2_COMMANDS = [
+JOB_COMMANDS = [
     "gather show table", "gather shards mend", "gather wait merged", "queue settings mail", "queue jobs mail",
     "logs --stored -l app=talker", "gather delete merged",
+    "gather show cached", "gather show sheet", "gather shards sheet", "gather logs sheet", "gather wait cached",
 ]
-LEVEL_3_COMMANDS = ["gather show cached", "gather show sheet", "gather shards sheet", "gather logs sheet", "gather wait cached"]
-LEVEL_4_COMMANDS = [
+CHAIN_COMMANDS = [
     *(f"gather show {job}" for job in ("pieces", "reused", "blocked", "broken", "unprepared")), "gather shards halfway",
 ]
-LEVEL_4_ROUTES = [
+MONITORING_ROUTES = [
     "/v1/problems", "/v1/traffic", "/v1/usage", "/v1/usage/n0", "/v1/history/nodes", "/v1/history/queues", "/v1/history/queues/mail",
     "/v1/gathers/pieces", "/v1/gathers/blocked", "/v1/gathers/pieces/usage",
 ]
-LEVEL_5_COMMANDS = ["gather show joined", "gather show traced", "describe pod resize-0"]
-LEVEL_5_ROUTES = ["/metrics", "/v1/flows", "/v1/gathers/joined", "/v1/gathers/samples/timings"]
-LEVEL_6_COMMANDS = ["gather show columns", "gather show inherited"]
-LEVEL_7_COMMANDS = [
+PIPELINE_COMMANDS = ["gather show joined", "gather show traced", "describe pod resize-0", "gather show columns", "gather show inherited"]
+PIPELINE_ROUTES = ["/metrics", "/v1/flows", "/v1/gathers/joined", "/v1/gathers/samples/timings"]
+LONG_WORK_COMMANDS = [
     "gather show saved", "gather shards saved", "gather logs saved", "gather show settled",
     "rollout history deployment/judged", "get deployment judged",
 ]
@@ -164,15 +163,15 @@ def worker_node(node: Node) -> Iterator[str]:
 
 def pipelines_and_flows(node: Node) -> Iterator[str]:
     until("the worker has a flow", lambda: node.client.json("describe", "pod", "resize-0")["flows"])
-    for path in LEVEL_5_ROUTES:
+    for path in PIPELINE_ROUTES:
         yield from route(f"console GET {path}", node.http_port, f"GET {path}")
-    for command in LEVEL_5_COMMANDS + (LEVEL_6_COMMANDS if has_level(node.client, 6) else []):
+    for command in PIPELINE_COMMANDS:
         yield from documents(command, node.client.run("--json", *command.split()))
 
 
 def long_work(node: Node) -> Iterator[str]:
     client = node.client
-    for command in LEVEL_7_COMMANDS:
+    for command in LONG_WORK_COMMANDS:
         yield from documents(command, client.run("--json", *command.split()))
     yield from route("console GET /v1/gathers/saved/history", node.http_port, "GET /v1/gathers/saved/history")
     job = client.run("scatter", "--detach", "--index", "1", "--on", "none=such", "--leaf", "true").strip()
@@ -189,34 +188,27 @@ def running_node(node: Node) -> Iterator[str]:
     until("the console answers", lambda: list(route("", node.http_port, "GET /healthz")))
     for path in CONSOLE_ROUTES:
         yield from route(f"console GET {path}", node.http_port, "GET " + path.replace("GATHER", gather))
-    if has_level(client, 4):
-        until("the queues have a history", lambda: any(".tubes[].rows" in line for line in route("", node.http_port, "GET /v1/history/queues")))
-        for path in LEVEL_4_ROUTES:
-            yield from route(f"console GET {path}", node.http_port, f"GET {path}")
-        for command in LEVEL_4_COMMANDS:
-            yield from documents(command, client.run("--json", *command.split()))
-    if has_level(client, 5):
-        # A flow appears some seconds after its first input, so the other questions come in between.
-        client.run("queue", "put", "resize", stdin="x")
-    if has_level(client, 2):
-        for command in LEVEL_2_COMMANDS + (LEVEL_3_COMMANDS if has_level(client, 3) else []):
-            yield from documents(command, client.run("--json", *command.split()))
-        yield from release_http.declared(node.http_port)
-        token = client.json("credential", "create", "--role", "operator")["key"]
-        for name, summary, answers in release_http.answered(node.http_port, token, has_chains=has_level(client, 4), has_joins=has_level(client, 5)):
-            yield f"route console {name}: {summary}"
-            yield from key_paths(answers, f"json console {name}: ")
-    if has_level(client, 3):
-        # Some keys of a job's events appear only while it has pods, and a quick job may have no event in that time.
-        lasting = client.run("scatter", "--detach", "--index", "1", "--leaf", "sleep 3600").strip()
-        until("an event shows the job's pods", lambda: '"podNodes"' in client.run("--json", "events"))
-        if has_level(client, 4):
-            yield from waiting_job(client, lasting)
-        client.run("gather", "cancel", lasting)
-    if has_level(client, 5):
-        yield from pipelines_and_flows(node)
-    if has_level(client, 7):
-        yield from long_work(node)
+    until("the queues have a history", lambda: any(".tubes[].rows" in line for line in route("", node.http_port, "GET /v1/history/queues")))
+    for path in MONITORING_ROUTES:
+        yield from route(f"console GET {path}", node.http_port, f"GET {path}")
+    for command in CHAIN_COMMANDS:
+        yield from documents(command, client.run("--json", *command.split()))
+    # A flow appears some seconds after its first input, so the other questions come in between.
+    client.run("queue", "put", "resize", stdin="x")
+    for command in JOB_COMMANDS:
+        yield from documents(command, client.run("--json", *command.split()))
+    yield from release_http.declared(node.http_port)
+    token = client.json("credential", "create", "--role", "operator")["key"]
+    for name, summary, answers in release_http.answered(node.http_port, token):
+        yield f"route console {name}: {summary}"
+        yield from key_paths(answers, f"json console {name}: ")
+    # Some keys of a job's events appear only while it has pods, and a quick job may have no event in that time.
+    lasting = client.run("scatter", "--detach", "--index", "1", "--leaf", "sleep 3600").strip()
+    until("an event shows the job's pods", lambda: '"podNodes"' in client.run("--json", "events"))
+    yield from waiting_job(client, lasting)
+    client.run("gather", "cancel", lasting)
+    yield from pipelines_and_flows(node)
+    yield from long_work(node)
     values = {"GATHER": gather, "MANIFEST": str(RELEASES / "level-0.yaml")}
     # Otherwise the tube is gone if its pause ends before it is purged.
     client.run("queue", "put", "paused", stdin="x")
@@ -236,8 +228,7 @@ def running_node(node: Node) -> Iterator[str]:
 def cluster(programs: Path, directory: Path) -> Iterator[str]:
     with populated_node(programs, directory, http=True) as node:
         yield from running_node(node)
-        if has_level(node.client, 4):
-            yield from worker_node(node)
+        yield from worker_node(node)
     client = Client(programs, directory)
     for command in OFFLINE_COMMANDS:
         yield from documents(command, client.run("--json", *command.split()))

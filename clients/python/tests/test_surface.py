@@ -1,4 +1,4 @@
-"""Nothing that a released wheel offered may disappear, and its modules form layers."""
+"""Nothing that the previous release documented may disappear by accident, and its modules form layers."""
 
 import ast
 import graphlib
@@ -39,7 +39,8 @@ PICKLED = {
 def test_released_names_and_parameters_remain() -> None:
     command = [sys.executable, str(REPOSITORY / "scripts/lib/release_python.py")]
     offered = subprocess.check_output(command, env=os.environ | {"PYTHONPATH": str(CLIENT / "src")}, text=True, timeout=TIMEOUT)
-    pinned = {line for path in REPOSITORY.glob("testdata/releases/*/surface-python.txt") for line in path.read_text().splitlines()}
+    (recording,) = REPOSITORY.glob("testdata/releases/*/surface-python.txt")
+    pinned = set(recording.read_text().splitlines())
     assert pinned
     assert pinned - set(offered.splitlines()) == set()
 
