@@ -22,8 +22,7 @@ from cluster import Refusal
 from http_client import HTTP, InlineHTTP
 
 CLIENTS = [CommandLine, Manifest, HTTP, InlineHTTP, Swift, Python]
-NEWER_OPTIONS = {"each", "after", "intermediate"}
-OPTIONS = {"fromJob", "fromFiles", "fileFrom", "refresh"} | NEWER_OPTIONS
+OPTIONS = {"fromJob", "fromFiles", "fileFrom", "refresh", "each", "after", "intermediate"}
 CHAIN_SECONDS = 600
 #: A row is a key, a name and a size.
 FIRST = (
@@ -129,7 +128,7 @@ class Chain:
         shutil.rmtree(self.project.parent)
 
     def forms(self):
-        return [form for form in self.rng.sample(list(FORMS), len(FORMS)) if form != "each" or "each" not in self.site.unknown_options]
+        return self.rng.sample(list(FORMS), len(FORMS))
 
     def new_row(self, number):
         return f"{self.rng.choice('abc')},r{number},{self.rng.choice([0, 0, 900, 70_000, 600_000, 2_500_000])}"
@@ -218,7 +217,7 @@ class Chain:
 
 
 def is_possible(seed, site):
-    return not (OPTIONS - NEWER_OPTIONS) & site.unknown_options and (CLIENTS[seed % len(CLIENTS)] is not Swift or site.swift_driver.exists())
+    return CLIENTS[seed % len(CLIENTS)] is not Swift or site.swift_driver.exists()
 
 
 def run(seed, site, runs=FORM_COUNT, is_short_of_room=False):
@@ -230,7 +229,7 @@ def run(seed, site, runs=FORM_COUNT, is_short_of_room=False):
     with chain.reporting():
         for number in range(runs):
             chain.run(number, forms[number % len(forms)], refreshes=number == 1 or number > 3 and chain.rng.random() < 0.3)
-            if "intermediate" not in site.unknown_options and (number == 0 or is_short_of_room):
+            if number == 0 or is_short_of_room:
                 chain.run_table(number)
             chain.edit(number)
     chain.remove()

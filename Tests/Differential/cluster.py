@@ -44,7 +44,7 @@ class Site:
     directory: Path
     python_client: Path
     swift_driver: Path
-    #: The options of the table that the programs do not have, because they are of an older release.
+    #: The options of the table that the programs do not have, because they are of the previous release.
     unknown_options: frozenset
     #: A directory that leaves can read. Each case has its gates below it.
     gates: Path

@@ -18,7 +18,7 @@ def offers(client, name):
 
 
 def unknown_to(programs):
-    """The options that the programs of an older release lack."""
+    """The options that the programs of the previous release lack."""
     words = subprocess.check_output([programs / "coterie", "help", "scatter"], text=True, timeout=120).replace(",", " ").replace("/", " ").split()
     return frozenset(name for name, option in BY_NAME.items() if offers(Client.CLI, name) and option.name_in(Client.CLI) not in words)
 

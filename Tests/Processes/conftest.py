@@ -19,6 +19,7 @@ import traceback
 from pathlib import Path
 
 import pytest
+import releases
 from _pytest.runner import runtestprotocol
 from cluster import TIMEOUT, Cluster, default_binaries, deferred_interrupt, interrupt_on_termination, isolate, program_directory
 
@@ -33,6 +34,12 @@ PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
 def programs():
     """The directory of the programs under test."""
     return program_directory(default_binaries())
+
+
+@pytest.fixture(scope="session")
+def previous_programs():
+    """The directory of the previous release's programs. They are built once, unless $COTERIE_PREVIOUS names it."""
+    return program_directory(directory) if (directory := os.environ.get("COTERIE_PREVIOUS")) else releases.programs()
 
 
 @pytest.fixture

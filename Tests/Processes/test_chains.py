@@ -1,8 +1,6 @@
 """The results of chains and reruns, and the bytes that they move and store. Their times are in scripts/bench chains."""
 
-import itertools
 import json
-import os
 import random
 import subprocess
 import sys
@@ -12,10 +10,8 @@ import hosts
 import pytest
 import releases
 from bench.chains import sum_by_key
-from cluster import REPOSITORY, TIMEOUT, Client, note, program_directory, until
+from cluster import REPOSITORY, TIMEOUT, Client, note, until
 
-#: The feature level that --each needs.
-EACH_LEVEL = 5
 ALIGN = 'bwa mem ref/genome.fa "$reads" | samtools sort --write-index -o "$COTERIE_OUT/$sample.bam"'
 CALL = 'for bam in *.bam; do echo $bam chr$1 $(samtools view $bam chr$1 | cksum); done\n'
 
@@ -348,55 +344,39 @@ def test_credentials_share_neither_cache_nor_sources(new_cluster, programs):
         assert alice.json("delete", "gather", "a2")["deleted"] == [{"kind": "Gather", "name": "a2", "keptFor": ["waits"]}]
 
 
-@pytest.fixture(scope="module")
-def earlier_releases():
-    """The programs of each release since 0.3.0, oldest first. They are built once, unless $COTERIE_EARLIER lists their directories."""
-    if directories := os.environ.get("COTERIE_EARLIER"):
-        return [program_directory(directory) for directory in directories.split(":")]
-    return [releases.programs(commit) for commit in releases.PATH[releases.PATH.index("998d45ee"):]]
-
-
 @pytest.mark.long
 @pytest.mark.deadline(releases.BUILD_TIMEOUT)
-def test_the_cache_survives_upgrades(new_cluster, programs, earlier_releases):
-    """The results of the oldest release are reused, and earlier clients read those that are referred to."""
-    builds = [*earlier_releases, programs]
-    with new_cluster(programs=builds[0]) as cluster:
+def test_the_cache_survives_an_upgrade(new_cluster, programs, previous_programs):
+    """The results of the previous release are reused, and its client reads those that are referred to."""
+    with new_cluster(programs=previous_programs) as cluster:
         def run(by, node, *sizes):
             done = Client(by, cluster.directory, node.socket).attempt(
                 "scatter", "--cache", "--args", "--leaf", "head -c $1 /dev/urandom | base64 -w0; echo", stdin="".join(f"{size}\n" for size in sizes))
             assert done.returncode == 0, done.stderr
             return sorted(done.stdout.split())
 
-        expected = run(builds[0], cluster.nodes[0], 10, 5_000, 3_000_000)
-        for step, release in enumerate(builds[1:], 1):
-            cluster.client().run("upgrade", "hold")
-            for node in cluster.nodes:
-                cluster.kill([node.name], with_pods=True)
-                node.programs = release
-                cluster.start([node.name])
-                cluster.await_agreement()
-                assert run(release, node, 3_000_000, 10, 5_000) == expected
-            cluster.client().run("upgrade", "finish")
-            # From this level on, a job refers to the results that it reuses instead of copying them.
-            assert cluster.await_level() >= 4
-            for by in builds[:step + 1]:
-                before = sum(map(stored, cluster.nodes))
-                assert run(by, cluster.nodes[0], 5_000, 3_000_000, 10) == expected
-                gate("bytes newly stored", sum(map(stored, cluster.nodes)) - before, 10_000)
+        expected = run(previous_programs, cluster.nodes[0], 10, 5_000, 3_000_000)
+        cluster.client().run("upgrade", "hold")
+        for node in cluster.nodes:
+            cluster.kill([node.name], with_pods=True)
+            node.programs = programs
+            cluster.start([node.name])
+            cluster.await_agreement()
+            assert run(programs, node, 3_000_000, 10, 5_000) == expected
+        cluster.client().run("upgrade", "finish")
+        cluster.await_level()
+        for by in (previous_programs, programs):
+            before = sum(map(stored, cluster.nodes))
+            assert run(by, cluster.nodes[0], 5_000, 3_000_000, 10) == expected
+            gate("bytes newly stored", sum(map(stored, cluster.nodes)) - before, 10_000)
 
 
 @pytest.mark.long
 @pytest.mark.deadline(releases.BUILD_TIMEOUT)
-@pytest.mark.parametrize("oldest", [1, -1], ids=["0.4.0", "previous"])
-def test_chains_survive_an_upgrade(new_cluster, programs, earlier_releases, oldest):
-    """An earlier release stores the sources, and its client also follows the new jobs. The results of 0.4.0 have no lists of files."""
-    builds = [*earlier_releases[oldest:], programs]
-    with new_cluster(programs=builds[0]) as cluster:
-        def client(release):
-            return Client(release, cluster.directory, cluster.nodes[0].socket)
-
-        old, new = client(builds[0]), client(programs)
+def test_chains_survive_an_upgrade(new_cluster, programs, previous_programs):
+    """The previous release stores the sources, and its client also follows the new jobs."""
+    with new_cluster(programs=previous_programs) as cluster:
+        old, new = (Client(release, cluster.directory, cluster.nodes[0].socket) for release in (previous_programs, programs))
         first = ["scatter", "--cache", "--rows", "-", "--leaf", "head -c $n /dev/urandom | tee $COTERIE_OUT/$name | cksum"]
         sheet = "name,n\na,10\nb,70000\nc,2500000\n"
         expected = old.run(*first, "--name", "stored", stdin=sheet)
@@ -405,21 +385,17 @@ def test_chains_survive_an_upgrade(new_cluster, programs, earlier_releases, olde
             assert by.run("scatter", "--from", source, "--files", "*", "--leaf", "cksum") == expected
             assert by.run("scatter", "--file-from", source, "--index", "1", "--leaf", "for f in *; do cksum < $f; done") == expected
 
-        held_level = cluster.await_level()
+        cluster.await_level()
         old.run("upgrade", "hold")
-        for release, node in itertools.product(builds[1:], cluster.nodes):
+        for node in cluster.nodes:
             cluster.kill([node.name], with_pods=True)
-            node.programs = release
+            node.programs = programs
             cluster.start([node.name])
             cluster.await_agreement()
-            check(client(release), "stored")
-        joined = new.attempt("scatter", "--each", "stored", "--leaf", "cksum < $name")
-        if held_level < EACH_LEVEL:
-            assert joined.returncode != 0 and f"feature level {EACH_LEVEL}" in joined.stderr, joined
-        else:
-            assert joined.returncode == 0 and joined.stdout == expected, joined
+            check(new, "stored")
+        assert new.run("scatter", "--each", "stored", "--leaf", "cksum < $name") == expected
         new.run("upgrade", "finish")
-        assert cluster.await_level() >= EACH_LEVEL
+        cluster.await_level()
         assert new.run(*first, "--name", "reused", stdin=sheet) == expected
         before = sum(map(stored, cluster.nodes))
         for by, source in ((old, "stored"), (new, "reused")):
@@ -434,16 +410,16 @@ def test_chains_survive_an_upgrade(new_cluster, programs, earlier_releases, olde
 
 @pytest.mark.long
 @pytest.mark.deadline(releases.BUILD_TIMEOUT)
-def test_generated_chains_survive_an_upgrade(programs, earlier_releases):
-    """The differential test, with sources that the last release has stored."""
-    words = ["differential", "--chains", "30", "--earlier", earlier_releases[-1], "--programs", programs]
+def test_generated_chains_survive_an_upgrade(programs, previous_programs):
+    """The differential test, with sources that the previous release has stored."""
+    words = ["differential", "--chains", "30", "--earlier", previous_programs, "--programs", programs]
     subprocess.run([REPOSITORY / "scripts/check", *words], stdin=subprocess.DEVNULL, timeout=20 * TIMEOUT, check=True)
 
 
 @pytest.mark.long
 @pytest.mark.deadline(releases.BUILD_TIMEOUT)
-def test_the_cache_of_the_previous_python_client_survives_an_upgrade(new_cluster, programs, earlier_releases):
-    with new_cluster(1, programs=earlier_releases[-1], http=True) as cluster:
+def test_the_cache_of_the_previous_python_client_survives_an_upgrade(new_cluster, programs, previous_programs):
+    with new_cluster(1, programs=previous_programs, http=True) as cluster:
         node, client = cluster.nodes[0], cluster.client()
         token = client.json("credential", "create", "--role", "operator")["key"]
         (cluster.directory / "project").mkdir()
@@ -451,7 +427,7 @@ def test_the_cache_of_the_previous_python_client_survives_an_upgrade(new_cluster
             "import coterie, os\n"
             f"cluster = coterie.connect('http://127.0.0.1:{node.http_port}', token='{token}')\n"
             "print(*cluster.map(lambda n: os.urandom(n).hex(), [8, 9], cache=True).values())\n")
-        command = f"cd project; PYTHONPATH={releases.export(releases.PREVIOUS)}/clients/python/src {sys.executable} draw.py"
+        command = f"cd project; PYTHONPATH={releases.export()}/clients/python/src {sys.executable} draw.py"
         drawn = shell(client, command)
         cluster.kill([node.name], with_pods=True)
         node.programs = programs

@@ -10,7 +10,6 @@ from cluster import until
 from ssh_desk import configure_sshd, machines, running
 from ssh_firewalls import REFUSE, admit_only
 from ssh_lab import install_programs
-from test_chains import earlier_releases  # noqa: F401
 from test_ssh_lifetime import AGAIN, NODE
 from test_ssh_tunnels import KEYS, OWN_KEYS, cluster_lines, logins
 
@@ -152,9 +151,9 @@ def test_an_up_that_is_killed_during_the_proof_leaves_no_line(programs):
 @pytest.mark.long
 @pytest.mark.deadline(releases.BUILD_TIMEOUT)
 @pytest.mark.parametrize("stops", [False, True], ids=["running", "stopped"])
-def test_up_removes_the_lines_of_0_7_0(programs, earlier_releases, stops):  # noqa: F811
+def test_up_removes_the_lines_of_0_7_0(programs, previous_programs, stops):
     """The home is shared, so the keys of both hosts have a shell on the first."""
-    with machines(earlier_releases[-1], "lab1", "lab2") as (desk, *hosts):
+    with machines(previous_programs, "lab1", "lab2") as (desk, *hosts):
         desk.run(OWN_KEYS)
         force_command(hosts[0])
         desk.run(UP)

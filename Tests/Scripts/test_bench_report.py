@@ -52,8 +52,8 @@ def test_rounds_become_medians_and_ratios():
 
 
 def test_previous_without_a_directory_takes_the_programs_and_client_of_the_release(monkeypatch):
-    monkeypatch.setattr(releases, "programs", {releases.PREVIOUS: OLD}.get)
-    monkeypatch.setattr(releases, "export", {releases.PREVIOUS: Path("export")}.get)
+    monkeypatch.setattr(releases, "programs", lambda: OLD)
+    monkeypatch.setattr(releases, "export", lambda: Path("export"))
     monkeypatch.setattr(sys, "argv", ["bench", "--previous"])
     options = parse_with_previous(new_parser(None, binaries=False))
     assert options.previous == OLD

@@ -20,7 +20,7 @@ groups:
           description: "Nothing can be put, reserved or started. See docs/operations/recovery.md#no-quorum"
 
       - alert: CoterieNoSpareVoter
-        # A node without a leader may be cut off, and then counts too few voters. The second line serves nodes of 0.6.0 too.
+        # A node without a leader may be cut off, and then counts too few voters.
         expr: >-
           (min by (job) (coterie_tolerated_failures and coterie_raft_has_leader == 1) == 0
           or max by (job) (coterie_voters_alive) <= max by (job) (coterie_voters_needed))

@@ -425,8 +425,7 @@ class Cluster:
         """Waits until every node sees all alive, the founders as living voters, and the same leader."""
         def is_whole(view: Any) -> bool:
             voters = len(view["voters"])
-            # 0.1.0 does not report its quorum.
-            return bool(view["members"]["alive"] == len(self.nodes) and view.get("quorum", {}).get("alive", voters) == voters >= self.founders)
+            return bool(view["members"]["alive"] == len(self.nodes) and view["quorum"]["alive"] == voters >= self.founders)
 
         def agree() -> bool:
             views = [node.client.ask("status") for node in self.nodes]
@@ -435,9 +434,9 @@ class Cluster:
         until("all nodes are alive and agree on a leader", agree)
 
     def await_level(self) -> int:
-        """Waits until the cluster runs the highest feature level that all nodes know. Releases without levels count as 0."""
+        """Waits until the cluster runs the highest feature level that all nodes know."""
         def levels(key: str) -> list[int]:
-            return [node.client.json("status").get("featureLevel", {}).get(key, 0) for node in self.nodes]
+            return [node.client.json("status")["featureLevel"][key] for node in self.nodes]
 
         level = min(levels("node"))
         until(f"feature level {level}", lambda: set(levels("cluster")) == {level})

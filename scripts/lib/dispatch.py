@@ -38,7 +38,7 @@ COMMANDS = {
     "check": {
         "release": ("checks.release", "the deterministic checks that must pass on a release's last commit"),
         "soak": ("checks.soak", "the long and the random checks, once for each release"),
-        "upgrade": ("checks.upgrade", "a rolling upgrade of a loaded cluster through earlier releases"),
+        "upgrade": ("checks.upgrade", "a rolling upgrade of a loaded cluster from the previous release"),
         "chaos": ("checks.chaos", "random faults under a queue"),
         "chaos-scatter": ("checks.chaos_scatter", "random faults under scatter jobs"),
         "grace": ("checks.chaos_grace", "a host that is cut off or paused keeps its running work"),
@@ -47,7 +47,7 @@ COMMANDS = {
         "streams": ("checks.streams", "long logs, lists and results reach slow readers whole, and do not hold up Raft"),
         "locks": ("checks.locks", "a lock never has two holders"),
         "differential": ("checks/differential.sh", "generated jobs give the output of a serial run, through every client"),
-        "corpus": ("checks/corpus.sh", "ordinary jobs give the results that they gave in earlier releases"),
+        "corpus": ("checks/corpus.sh", "ordinary jobs give the results that they gave in the previous release"),
         "python": ("checks.python_pools", "CPython's tests of pools, published programs and a conda environment, on the Python client"),
         "engine": ("engine_gates", "the limits on a job's bytes and pods, on large hosts and slow links"),
         "standing": ("checks.standing", "a standing service keeps answering during faults"),

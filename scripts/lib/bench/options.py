@@ -28,10 +28,10 @@ def parse_with_previous(parser: argparse.ArgumentParser) -> argparse.Namespace:
                         help=f"also measure the previous release, whose programs are in DIR (default: build {releases.PREVIOUS} once)")
     options = parser.parse_args()
     if options.previous is True:
-        options.previous = releases.programs(releases.PREVIOUS)
+        options.previous = releases.programs()
     return options
 
 
 def python_client(programs: Path, options: argparse.Namespace) -> Path:
     """The import path of the Python client that belongs to these programs."""
-    return (releases.export(releases.PREVIOUS) if programs == options.previous else REPOSITORY) / "clients/python/src"
+    return (releases.export() if programs == options.previous else REPOSITORY) / "clients/python/src"

@@ -40,5 +40,5 @@ def main() -> int:
         print(CASES[case](options.binaries) if case in CASES else stays_calm(options.binaries, options.previous, CALM_CASES[case]))
         return 0
     if not options.previous and CALM_CASES.keys() & options.names:
-        options.previous = releases.programs(releases.PREVIOUS)
+        options.previous = releases.programs()
     return cases.run("lasting-faults", options, ["--previous", str(options.previous)] if options.previous else [], ALONE)

@@ -6,7 +6,6 @@ No step draws a seed or limits speed. scripts/check soak has the random and the 
 from checks import steps
 from checks.steps import DIFFERENTIAL, SIMULATE, Step
 from cluster import REPOSITORY
-from releases import PREVIOUS
 
 #: The test targets that have more seeds with COTERIE_BULK_SEEDS.
 SEEDED_TARGETS = sorted({path.parent.name for path in REPOSITORY.glob("Tests/*/*Tests/*.swift") if "import TestSettings" in path.read_text()})
@@ -18,7 +17,7 @@ AREAS = {
         "swift-client": Step("scripts/check swift-client", 45),
     },
     "cluster": {
-        "upgrade": Step(f"scripts/check upgrade {PREVIOUS} --binaries .build/release", 30, needs=("programs", "previous")),
+        "upgrade": Step("scripts/check upgrade --binaries .build/release", 30, needs=("programs", "previous")),
         "simulation": Step(f"{SIMULATE} --seeds 200", 30, needs=("simulator",)),
     },
     "cores": {

@@ -1,6 +1,6 @@
 """Runs Examples/shop, which uses all six patterns, on three hosts. Needs root, and a network for the first run.
 
-Each part gets a new cluster, and prints its figures as lines of JSON. The programs of 0.3.0 can run it too.
+Each part gets a new cluster, and prints its figures as lines of JSON.
 """
 
 import argparse

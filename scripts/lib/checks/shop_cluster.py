@@ -14,16 +14,6 @@ from cluster import REPOSITORY, Cluster, Failure
 EXAMPLE = REPOSITORY / "Examples/shop"
 WEB_PORT, DISPATCHER_PORT = 30080, 30081
 REQUEST_SECONDS, ROLLOUT_SECONDS = 30, 180
-#: The shop uses options that came with this feature level. Below it, these changes do without them, so that releases can be compared.
-LEVEL = 4
-BELOW_LEVEL = [
-    ("  strictOrder: true\n", ""),
-    ("  tagged: true\n", ""),
-    ("exec python3 /shop/search.py", "sed -u 's/^/0 /' | python3 /shop/search.py | sed -u 's/^0 //'"),
-    ('--require-fields, --out-name, "{stem}.csv", --out-delimiter, ";"', "--settle, 1s"),
-    # Without these options, the adapter's files end in .json and have commas.
-    ("[python3, accounting.py]", """[python3, -c, "exec(open('accounting.py').read().replace('*.csv', '*.json').replace(';', ','))"]"""),
-]
 
 #: A line of results. Its key `holds` says whether they are as required.
 Figures = dict[str, Any]
@@ -42,8 +32,7 @@ class Shop(Cluster):
         with self.cleanup as cleanup:
             self.enter_bridge()
             self.coterie("image", "import", self.images)
-            if self.await_level() < LEVEL:
-                self.change(*BELOW_LEVEL)
+            self.await_level()
             self.cleanup = cleanup.pop_all()
         return self
 

@@ -3,7 +3,6 @@
 import contextlib
 import itertools
 import json
-import signal
 import subprocess
 import threading
 from collections import Counter
@@ -92,20 +91,18 @@ class Servers:
         until(f"{name} reaches every Service", reaches_all)
 
 
-#: Releases before feature level 7 accept these times, and ignore them.
 TIMED_WORKLOADS = "\n---\n".join(json.dumps({
     "apiVersion": "apps/v1", "kind": kind, "metadata": {"name": f"timed-{kind.lower()}"},
     "spec": {"minReadySeconds": 3, **times, "selector": {"matchLabels": {"app": kind}}, "template": {"metadata": {"labels": {"app": kind}}, "spec": {
         "containers": [{"name": "app", "image": "localhost/host", "command": ["sleep", "infinity"]}]}}},
 }) for kind, times in (("Deployment", {"progressDeadlineSeconds": 60}), ("StatefulSet", {}), ("DaemonSet", {})))
-ROLLOUT_VERDICTS_LEVEL = 7
 
 
-def check_timed_workloads(client: Client, containers: set[str], level: int) -> None:
+def check_timed_workloads(client: Client, containers: set[str]) -> None:
     client.run("apply", "--wait", "-f", "-", stdin=TIMED_WORKLOADS)
     for kind in ("deployment", "statefulset", "daemonset"):
         document = client.json("get", kind, f"timed-{kind}")
-        if level >= ROLLOUT_VERDICTS_LEVEL and document["spec"].get("minReadySeconds") != 3:
+        if document["spec"].get("minReadySeconds") != 3:
             raise Failure(f"minReadySeconds of the {kind} has no effect after the upgrade")
     if restarted := containers - running_containers(client):
         raise Failure(f"the same manifests have restarted {sorted(restarted)}")
@@ -123,27 +120,15 @@ def running_containers(client: Client) -> set[str]:
     }
 
 
-def check_scatter(client: Client, other: Client, label: str, *, other_can_fetch: bool, other_must_wait: bool) -> None:
-    """An attached job with a shipped file and a merge, and a detached job whose result the other client fetches.
-
-    A client from before feature level 2 cannot fetch the result of a replicated job, but can wait for, list and cancel one.
-    Its `gather result` also exits with 4 until the job has a root, so it must wait first. Later clients wait by themselves.
-    """
+def check_scatter(client: Client, other: Client, label: str) -> None:
+    """An attached job with a shipped file and a merge, and a detached job whose result the other client fetches."""
     lines = [f"{label}-{number}" for number in range(24)]
     text, wanted = "\n".join(lines) + "\n", [f"done-{line}" for line in lines]
     (client.directory / "step.sh").write_text(LEAF)
     output = client.run("scatter", "--lines", "2", "--file", "step.sh", "--leaf", "sh step.sh", "--merge", "tac", stdin=text)
     expect_lines(f"attached scatter {label}", output.splitlines(), reversed(wanted))
     job = client.run("scatter", "--args", "--leaf", 'echo "done-$1"', "--detach", stdin=text).strip()
-    if other_must_wait:
-        other.run("gather", "wait", job)
-    if not other_can_fetch:
-        expect_state(other, job, "succeeded")
-        endless = client.run("scatter", "--index", "1", "--leaf", "sleep 1000", "--detach").strip()
-        other.run("gather", "cancel", endless)
-        expect_state(client, endless, "cancelled")
-    reader = other if other_can_fetch else client
-    expect_lines(f"detached scatter {label}", reader.run("gather", "result", job).splitlines(), wanted)
+    expect_lines(f"detached scatter {label}", other.run("gather", "result", job).splitlines(), wanted)
 
 
 def check_python(client: Client, package: Path, url: str) -> None:
@@ -157,13 +142,8 @@ def check_python(client: Client, package: Path, url: str) -> None:
     expect_lines(f"the Python client through {url}", done.stdout.splitlines(), ["0 1 4 9 16", "A", "B", "job"])
 
 
-def expect_state(client: Client, job: str, state: str) -> None:
-    listed = [row["state"] for row in client.json("gather", "list")["gathers"] if row["id"] == job]
-    expect_lines(f"the listed state of gather {job}", listed, [state])
-
-
 def check_old_job(old: Client) -> None:
-    """An old client's detached job runs at feature level 2, and that client fetches its result."""
+    """An old client's detached job runs at the new feature level, and that client fetches its result."""
     job = old.run("scatter", "--lines", "1", "--leaf", LEAF, "--detach", stdin="a\nb\n").strip()
     old.run("gather", "wait", job)
     expect_lines("the old client's job", old.run("gather", "result", job).splitlines(), ["done-a", "done-b"])
@@ -199,15 +179,11 @@ def finished_jobs(client: Client, tube: str) -> list[str]:
 
 
 class Stream:
-    """Feeds a queue and one scatter job from a thread, so that both are busy during every restart.
+    """Feeds a queue and one scatter job from a thread, so that both are busy during every restart."""
 
-    `may_trap` is for the client of 0.1.0, which can crash when its root restarts late in a job. What it printed must still be right.
-    """
-
-    def __init__(self, client: Client, tube: str, scatter: subprocess.Popen[bytes], pool: ThreadPoolExecutor, may_trap: bool) -> None:
+    def __init__(self, client: Client, tube: str, scatter: subprocess.Popen[bytes], pool: ThreadPoolExecutor) -> None:
         self.client = client
         self.tube = tube
-        self.may_trap = may_trap
         self.scatter = scatter
         self.jobs: list[str] = []
         self.lines: list[str] = []
@@ -229,14 +205,10 @@ class Stream:
     def results(self) -> list[str]:
         return (self.client.directory / f"{self.tube}-scatter.out").read_text().splitlines()
 
-    @property
-    def has_trapped(self) -> bool:
-        return self.may_trap and self.scatter.poll() == -signal.SIGILL
-
     def check_progress(self) -> None:
         fed = len(self.lines)
         until("the running scatter answers new input", lambda: self.feeder.done() or len(self.results()) > fed)
-        if self.scatter.poll() is not None and not self.has_trapped:
+        if self.scatter.poll() is not None:
             raise Failure(f"the running scatter ended early with {self.scatter.returncode}")
         if self.feeder.done():
             self.feeder.result()
@@ -244,25 +216,23 @@ class Stream:
     def finish(self) -> str:
         self.stopping.set()
         self.feeder.result()
-        if self.scatter.wait(TIMEOUT) != 0 and not self.has_trapped:
+        if self.scatter.wait(TIMEOUT) != 0:
             raise Failure(f"the running scatter ended with {self.scatter.returncode}")
-        lines = self.lines[:len(self.results())] if self.has_trapped else self.lines
-        expect_lines("the running scatter", self.results(), (f"done-{line}" for line in lines))
+        expect_lines("the running scatter", self.results(), (f"done-{line}" for line in self.lines))
         # Delivery is at least once.
         done = finished_jobs(self.client, self.tube)
         expect_lines("queue jobs", sorted(set(done)), sorted(self.jobs))
-        end = " until the known crash of 0.1.0's client" if self.has_trapped else ""
-        return f"{len(lines)} shards in order{end}, {len(self.jobs)} queue jobs ({len(done) - len(self.jobs)} repeated)"
+        return f"{len(self.lines)} shards in order, {len(self.jobs)} queue jobs ({len(done) - len(self.jobs)} repeated)"
 
 
 @contextlib.contextmanager
-def streaming(client: Client, tube: str, *, may_trap: bool = False) -> Iterator[Stream]:
+def streaming(client: Client, tube: str) -> Iterator[Stream]:
     with (
         ThreadPoolExecutor(1) as pool,
         worker(client, tube),
         client.running(f"{tube}-scatter", "scatter", "--lines", "1", "--leaf", LEAF, stdin=subprocess.PIPE) as scatter,
     ):
-        stream = Stream(client, tube, scatter, pool, may_trap)
+        stream = Stream(client, tube, scatter, pool)
         try:
             yield stream
         finally:
