@@ -276,20 +276,5 @@ extension Integration {
                 #expect(try await cluster.ok(["gather", "result", "words"]).stdout == applied.stdout)
             }
         }
-
-        @Test func belowFeatureLevelTwoJobsRunWithoutBeingReplicated() async throws {
-            try await withCluster(1, tracer: { _ in ["/usr/bin/env", "COTERIE_FEATURE_LEVEL=1"] }) { cluster in
-                let step = try cluster.file("step.sh", "sed s/^/+/")
-                let attached = try await cluster.ok(
-                    ["scatter", "--file", step, "--leaf", "sh step.sh", "--merge", "tac"], input: "a\nb\n")
-                #expect(attached.stdout == "+b\n+a\n")
-                try await cluster.ok(
-                    ["scatter", "--name", "d", "--args", "--leaf", "echo $1", "--detach"], input: "a\nb\n")
-                try await cluster.ok(["gather", "wait", "d"])
-                #expect(try await cluster.ok(["gather", "result", "d"]).stdout == "a\nb\n")
-                let refused = try await cluster.coterie(["scatter", "--index", "1", "--leaf", "true", "--copies", "1"])
-                #expect(refused.stderr.contains("needs feature level 2"), "\(refused)")
-            }
-        }
     }
 }

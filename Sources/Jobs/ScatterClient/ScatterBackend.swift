@@ -1,5 +1,4 @@
-// Access to a job's record and data. They are normally in the cluster. For tests and for jobs of older clients, they
-// are in this process.
+// Access to a job's record and data in the cluster, as a protocol that tests implement within one process.
 import Client
 import EventLoop
 import Model
@@ -25,22 +24,6 @@ public protocol ScatterBackend: AnyObject {
     /// When the client last waited for the network; zero if never, and nil if it does not wait for it.
     var lastOutage: MonotonicTime? { get }
     func close()
-}
-
-extension ScatterBackend {
-    public var lastOutage: MonotonicTime? { nil }
-
-    /// A backend in this process leaves the history in its updates.
-    public func history() async throws(CoterieError) -> AttemptHistory {
-        var job = ScatterJob.absent
-        try await update(segments: Int(UInt32.max), batches: Int(UInt32.max)).apply(to: &job)
-        return job.history
-    }
-
-    /// A job in this process has no checkpoints.
-    public func checkpoints(from shard: Int, isSingle: Bool) async throws(CoterieError) -> CheckpointList { .absent }
-
-    public func watchRecord(_ onUpdate: @escaping (ScatterJobUpdate) -> Bool, onEnd: @escaping () -> Void) { onEnd() }
 }
 
 public final class ClusterBackend: ScatterBackend {

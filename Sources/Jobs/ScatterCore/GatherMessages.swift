@@ -9,14 +9,6 @@
 // cannot use the store, the data passes through the root, which can wait for nodes and disk space.
 //
 // Frames of a shard carry its attempt, so that late frames of an earlier attempt are recognised.
-//
-// The job of an older client is not replicated: the cluster stores neither its record nor its data. That client
-// exchanges input and result directly with the root. The leaves of such a job may be of an older release too, so the
-// root sends them `leafWelcome` and the job's files instead of `durable`. They end each attempt with `ended` instead of
-// `finished`, and do not keep results after sending them.
-//
-//     client ─ clientHello file… filesEnd input… inputEnd consumed… done ─▶ root
-//     client ◀─ clientWelcome result… resultEnd progress… final ────────── root
 import Model
 import ScatterJobs
 import Wire
@@ -24,10 +16,10 @@ import Wire
 /// Bounds of this protocol.
 public enum GatherLimits {
     public static let version: UInt8 = 1
-    /// The protocol revision, sent in the channel field of every frame. Earlier releases set that field to 0 and ignore
-    /// it. A sender needs the peer's revision because earlier releases close the connection on an unknown message.
+    /// The protocol revision, sent in the channel field of every frame. Roots and leaves of 0.7.0 use only a part of
+    /// the protocol with a peer that sends 0.
     public static let revision: UInt32 = 1
-    /// Most bytes of input, result or file in one message.
+    /// Most bytes of input or result in one message.
     public static let chunkBytes = 128 << 10
     /// Largest message; more is refused by the receiver's decoder.
     public static let messageBytes = 512 << 10
@@ -36,19 +28,16 @@ public enum GatherLimits {
     /// The service that the leaves of a pool dial. A pool is a root and leaves that stay up on Kubernetes and run any
     /// job.
     public static let poolService = "pool/leaf"
-    public static let fileCount = 1_000
     public static let pathBytes = 1_024
     public static let errorBytes = 4_096
     /// The maximum size of a shard that is passed as a command-line argument. This is Linux's limit for one argument.
     public static let argumentBytes = 128 << 10
 }
 
-/// How a job ended, as the root tells its client.
+/// How a job ended, as its client reports it.
 public struct GatherEnd: Hashable, Sendable {
     public var state: GatherState
     public var progress: GatherProgress
-    /// Bytes of the whole result.
-    public var resultBytes: UInt64
     /// The exit code of the failed shard with the lowest number.
     public var leafExit: Int32?
     public var deadlinePassed: Bool
@@ -56,13 +45,12 @@ public struct GatherEnd: Hashable, Sendable {
     public var message: String?
 
     public init(
-        state: GatherState, progress: GatherProgress, resultBytes: UInt64, leafExit: Int32? = nil,
+        state: GatherState, progress: GatherProgress, leafExit: Int32? = nil,
         deadlinePassed: Bool = false,
         message: String? = nil
     ) {
         self.state = state
         self.progress = progress
-        self.resultBytes = resultBytes
         self.leafExit = leafExit
         self.deadlinePassed = deadlinePassed
         self.message = message
@@ -110,46 +98,17 @@ public struct ShardOrder: Hashable, Sendable {
 
 /// The large cases are indirect, because every effect of the root and the leaf has the size of the largest case.
 public enum GatherMessage: Hashable, Sendable {
-    // Client to root.
-    /// With `fetches`, the client only reads the result and sends no input. With `detaches`, the client disconnects
-    /// once the root has all its input.
-    case clientHello(fetches: Bool, detaches: Bool, resultOffset: UInt64)
-    /// A part of a file for the leaves' working directory. The parts come in order, and the last has `isLast` set.
-    case file(path: String, executable: Bool, bytes: [UInt8], isLast: Bool)
-    case filesEnd
-    case input([UInt8])
-    case inputEnd
-    /// The number of result bytes that the client has consumed.
-    case consumed(UInt64)
-    /// The client has received the `final` message.
-    case done
-
-    // Root to client.
-    /// `instance` differs for each root process. A new root does not have the input that was sent to its predecessor.
-    case clientWelcome(instance: UInt64, inputTaken: UInt64, filesTaken: Bool, inputEnded: Bool)
-    /// The root has all input, so a client that detaches may disconnect.
-    case inputTaken
-    case result([UInt8])
-    /// The result is complete, and has this length in bytes.
-    case resultEnd(UInt64)
-    indirect case progress(GatherProgress)
-    /// The progress of each node. Sent only to a client that asked for it when it created the job, because earlier
-    /// releases do not know this message.
-    case nodes([GatherNodeShare])
-    indirect case final(GatherEnd)
-
     // Leaf to root.
     case leafHello(name: String, node: String)
     case ask
     /// A part of an attempt's result. For a failed attempt, the bytes are the end of its standard error.
     case output(AttemptID, [UInt8])
-    case ended(AttemptID, AttemptOutcome)
     /// A heartbeat, which has no reply.
     case alive
     /// The heartbeat that replaces `alive` while the leaf runs nothing because this attempt waits for a slot (a turn on
     /// one of the node's cores).
     case queued(AttemptID)
-    /// Ends an attempt of a replicated job. The preceding `output` messages carried the attempt's standard error,
+    /// Ends an attempt. The preceding `output` messages carried the attempt's standard error,
     /// result and files, in this order.
     indirect case finished(AttemptID, AttemptOutcome, AttemptFacts)
     /// Tells the root of an attempt that the leaf has from an earlier connection. The attempt is still running, or its
@@ -170,14 +129,12 @@ public enum GatherMessage: Hashable, Sendable {
     case returned([AttemptID])
     /// The leaf drops all attempts that it has not reported as started, and asks for no more.
     case leaving
-    /// The leaf closes the connection because it hears nothing, and keeps its shard. A root of 0.6.0 or earlier does not
-    /// know this message, and closes the connection too.
+    /// The leaf closes the connection because it hears nothing, and keeps its shard.
     case redialling
-    /// The cluster has committed a checkpoint of this attempt. Needs ``FeatureLevel/checkpoints``.
+    /// The cluster has committed a checkpoint of this attempt.
     case checkpointStored(AttemptID)
 
     // Root to leaf.
-    case leafWelcome(job: String)
     indirect case shard(ShardOrder)
     case shardInput(AttemptID, [UInt8])
     /// The next part of the shard's input, which the leaf fetches from the content store. It follows any bytes that
@@ -193,7 +150,7 @@ public enum GatherMessage: Hashable, Sendable {
     /// Assigns a job to an idle leaf of a pool. The strings are the command line with which an ordinary leaf of that
     /// job would be started. The pool's leaf behaves like such a leaf until the job ends.
     case employ([String])
-    /// Welcomes a leaf to a replicated job that is ready to run. The leaf reads the job's specification and files from
+    /// Welcomes a leaf to a job that is ready to run. The leaf reads the job's specification and files from
     /// the cluster.
     case durable(epoch: Int)
     /// The root accepts an attempt that the leaf reported with `offer`, and gives it a new id. If the root does not
@@ -202,40 +159,24 @@ public enum GatherMessage: Hashable, Sendable {
     /// The results of these attempts are committed, so the leaf can delete its copies.
     case release([AttemptID])
     /// Follows `shard` if the attempt may take its node down: the leaf reports its start, but runs it only after
-    /// `proceed`. See ``SlotShares`` for the limit. Both messages need ``FeatureLevel/separation``.
+    /// `proceed`. See ``SlotShares`` for the limit.
     case watch(AttemptID, crowdLimit: Int?)
     /// The job's record has the start of this attempt.
     case proceed(AttemptID)
-    /// The job's record has new settings. Needs ``FeatureLevel/jobUpdates``.
+    /// The job's record has new settings.
     case jobUpdated
 
-    /// Inspects or cancels running shards. Sent between client and root, and between root and leaf. A peer of an
-    /// earlier release closes the connection when it receives this message.
+    /// Inspects or cancels running shards. Sent between client and root, and between root and leaf.
     indirect case inspection(Inspection)
-    /// Carries shards that a client sends straight to the root without storing them, and their results. Needs feature
-    /// level 4.
+    /// Carries shards that a client sends straight to the root without storing them, and their results.
     indirect case direct(DirectMessage)
 
+    /// Kinds 1 to 22, 35, 48 and 54 have a meaning for 0.7.0, so a new message must not take them.
     private var kind: UInt8 {
         switch self {
-        case .clientHello: 1
-        case .file: 2
-        case .filesEnd: 3
-        case .input: 4
-        case .inputEnd: 5
-        case .consumed: 6
-        case .done: 7
-        case .clientWelcome: 16
-        case .inputTaken: 17
-        case .result: 18
-        case .resultEnd: 19
-        case .progress: 20
-        case .final: 21
-        case .nodes: 22
         case .leafHello: 32
         case .ask: 33
         case .output: 34
-        case .ended: 35
         case .alive: 36
         case .finished: 37
         case .offer: 38
@@ -249,7 +190,6 @@ public enum GatherMessage: Hashable, Sendable {
         case .leaving: 83
         case .onNode: 84
         case .redialling: 85
-        case .leafWelcome: 48
         case .shard: 49
         case .shardInput: 50
         case .shardInputEnd: 51
@@ -283,48 +223,13 @@ public enum GatherMessage: Hashable, Sendable {
 
     private var payloadEstimate: Int {
         switch self {
-        case .file(_, _, let bytes, _), .input(let bytes), .result(let bytes), .output(_, let bytes),
-            .shardInput(_, let bytes):
-            bytes.count
+        case .output(_, let bytes), .shardInput(_, let bytes): bytes.count
         default: 0
         }
     }
 
     private func write(_ w: inout ByteWriter) {
         switch self {
-        case .clientHello(let fetches, let detaches, let offset):
-            w.u8(GatherLimits.version)
-            w.bool(fetches)
-            w.bool(detaches)
-            w.u64(offset)
-        case .file(let path, let executable, let bytes, let isLast):
-            w.string(path)
-            w.bool(executable)
-            w.bool(isLast)
-            w.raw(bytes)
-        case .input(let bytes), .result(let bytes): w.raw(bytes)
-        case .consumed(let count), .resultEnd(let count): w.u64(count)
-        case .clientWelcome(let instance, let taken, let files, let ended):
-            w.u8(GatherLimits.version)
-            w.u64(instance)
-            w.u64(taken)
-            w.bool(files)
-            w.bool(ended)
-        case .progress(let progress): progress.encode(into: &w)
-        case .nodes(let shares):
-            w.count(shares.count)
-            for share in shares {
-                w.string(share.node)
-                w.natural(share.done)
-                w.natural(share.running)
-            }
-        case .final(let end):
-            w.string(end.state.rawValue)
-            end.progress.encode(into: &w)
-            w.u64(end.resultBytes)
-            w.optional(end.leafExit) { $0.u32(UInt32(bitPattern: $1)) }
-            w.bool(end.deadlinePassed)
-            w.optionalString(end.message)
         case .leafHello(let name, let node):
             w.u8(GatherLimits.version)
             w.string(name)
@@ -332,12 +237,6 @@ public enum GatherMessage: Hashable, Sendable {
         case .output(let attempt, let bytes), .shardInput(let attempt, let bytes):
             w.u64(attempt.number)
             w.raw(bytes)
-        case .ended(let attempt, let outcome):
-            w.u64(attempt.number)
-            outcome.encode(into: &w)
-        case .leafWelcome(let job):
-            w.u8(GatherLimits.version)
-            w.string(job)
         case .shard(let order):
             w.u64(order.attempt.number)
             w.natural(order.shard)
@@ -388,8 +287,7 @@ public enum GatherMessage: Hashable, Sendable {
         case .release(let attempts), .returned(let attempts):
             w.count(attempts.count)
             for attempt in attempts { w.u64(attempt.number) }
-        case .filesEnd, .inputEnd, .done, .inputTaken, .ask, .alive, .stop, .recall, .leaving, .redialling, .jobUpdated:
-            break
+        case .ask, .alive, .stop, .recall, .leaving, .redialling, .jobUpdated: break
         }
     }
 
@@ -405,50 +303,11 @@ public enum GatherMessage: Hashable, Sendable {
 
     private static func read(_ kind: UInt8, _ r: inout ByteReader) throws(WireError) -> GatherMessage {
         switch kind {
-        case 1:
-            try version(&r)
-            return .clientHello(fetches: try r.bool(), detaches: try r.bool(), resultOffset: try r.u64())
-        case 2:
-            let path = try r.string(max: GatherLimits.pathBytes)
-            let executable = try r.bool()
-            let isLast = try r.bool()
-            return .file(path: path, executable: executable, bytes: Array(r.rest()), isLast: isLast)
-        case 3: return .filesEnd
-        case 4: return .input(Array(r.rest()))
-        case 5: return .inputEnd
-        case 6: return .consumed(try r.u64())
-        case 7: return .done
-        case 16:
-            try version(&r)
-            return .clientWelcome(
-                instance: try r.u64(), inputTaken: try r.u64(), filesTaken: try r.bool(), inputEnded: try r.bool())
-        case 17: return .inputTaken
-        case 18: return .result(Array(r.rest()))
-        case 19: return .resultEnd(try r.u64())
-        case 20: return .progress(try GatherProgress(decoding: &r))
-        case 21:
-            let state: GatherState = try r.named("state")
-            return .final(
-                GatherEnd(
-                    state: state, progress: try GatherProgress(decoding: &r), resultBytes: try r.u64(),
-                    leafExit: try r.optional { reader throws(WireError) in Int32(bitPattern: try reader.u32()) },
-                    deadlinePassed: try r.bool(), message: try r.optionalString(max: GatherLimits.errorBytes)))
-        case 22:
-            let count = try r.count(max: GatherNodeShare.limit, itemBytes: 3)
-            var shares: [GatherNodeShare] = []
-            for _ in 0..<count {
-                shares.append(
-                    GatherNodeShare(
-                        node: try r.string(max: Limits.nameBytes), done: try r.natural(max: GatherProgress.shardLimit),
-                        running: try r.natural(max: GatherProgress.shardLimit)))
-            }
-            return .nodes(shares)
         case 32:
             try version(&r)
             return .leafHello(name: try r.string(max: Limits.nameBytes), node: try r.string(max: Limits.nameBytes))
         case 33: return .ask
         case 34: return .output(AttemptID(try r.u64()), Array(r.rest()))
-        case 35: return .ended(AttemptID(try r.u64()), try AttemptOutcome(decoding: &r))
         case 36: return .alive
         case 47: return .queued(AttemptID(try r.u64()))
         case 37:
@@ -487,9 +346,6 @@ public enum GatherMessage: Hashable, Sendable {
         case 83: return .leaving
         case 85: return .redialling
         case 84: return .onNode(try NodeID(reading: &r))
-        case 48:
-            try version(&r)
-            return .leafWelcome(job: try r.string(max: Limits.nameBytes))
         case 49:
             return .shard(
                 ShardOrder(
@@ -513,7 +369,7 @@ public enum GatherMessage: Hashable, Sendable {
 }
 
 extension AttemptOutcome {
-    /// Precedes the limit of `crowdedOut`, in the text of `notStarted`. A root of an earlier release retries the shard.
+    /// Precedes the limit of `crowdedOut`, in the text of `notStarted`.
     private static let crowdedWords: String = "its node ran out of memory; the number of shards that fit is "
     /// Precedes the reason of `notStored`, in the same text.
     private static let notStoredPrefix: String = "the node could not store its output: "
@@ -535,8 +391,7 @@ extension AttemptOutcome {
             w.string(why)
         case .cancelled: w.u8(5)
         case .outOfMemory:
-            // A root of 0.2.0 has no tags for `outOfMemory` and `notStored`, so both are sent with the tag of
-            // `notStarted`. That root retries the shard and shows the text.
+            // The protocol has no tags for the last three outcomes, so they are sent as texts of `notStarted`.
             w.u8(3)
             w.string(LegacyWording.outOfMemory)
         case .notStored(let why):

@@ -98,8 +98,7 @@ public struct LeafID: SerialNumber, Comparable, Sendable {
 
 /// A single run of one shard. Ids are never reused within one machine.
 public struct AttemptID: SerialNumber, Comparable, Sendable {
-    /// A reserved id that no attempt has. A leaf sends the standard output of a failed setup under this id, and older
-    /// roots ignore that output.
+    /// A reserved id that no attempt has. A leaf sends the standard output of a failed setup under this id.
     public static let setup: AttemptID = AttemptID(0)
 
     public var number: UInt64
@@ -153,15 +152,6 @@ public enum AttemptOutcome: Hashable, Sendable {
     }
 
     public var isMissingProgram: Bool { self == .exited(126) || self == .exited(127) }
-
-    /// Whether a command ran and failed, so that the end of its output may explain the failure.
-    public var hasReason: Bool {
-        switch self {
-        case .exited(let code): code != 0
-        case .signalled, .timedOut, .outOfMemory, .crowdedOut, .notStored: true
-        case .notStarted, .impossible, .cancelled: false
-        }
-    }
 
     /// The exit status as a shell would report it, for `--propagate`; nil if no program ended.
     public var exitStatus: Int32? {

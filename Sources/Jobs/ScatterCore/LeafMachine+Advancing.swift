@@ -25,13 +25,13 @@ extension LeafMachine {
     /// Sends results, requests shards and starts shards, as far as each is possible. Sending a piece of a result or
     /// starting a shard changes `conditions`, so the method then stops and requests another ``LeafEffect/advance``.
     public mutating func advance(_ conditions: LeafConditions, now: MonotonicTime) {
-        guard program != .none, !isStopped else { return }
+        guard program != nil, !isStopped else { return }
         if !conditions.isCongested, sendPiece() { return isAdvanceDue = true }
         if lease?.beginRead(now: now) == true { effects.append(.readLeases) }
         returnShardsIfDue(now: now)
         if intake == .leaving, tasks.isEmpty { return stop(code: 0) }
 
-        let window: Int = sendsAhead ? lookahead.window(of: conditions.window) : conditions.window
+        let window: Int = isWelcomed ? lookahead.window(of: conditions.window) : conditions.window
         slot.sayReady(&effects)
         while let id = waiting.first, tasks[id] == nil { waiting.removeFirst() }
         if waiting.isEmpty { slot.withdrawApart() }
@@ -53,17 +53,17 @@ extension LeafMachine {
             awaitsWake = true
             effects.append(.wake(at: now + LeafLease.retryIntervals.lowerBound))
         }
-        if sendsAhead, intake == .open, hasWorkAtHand, window > 1, !awaitsWake {
+        if isWelcomed, intake == .open, hasWorkAtHand, window > 1, !awaitsWake {
             awaitsWake = true
             effects.append(.wake(at: lookahead.overrunsAt))
         }
     }
 
     private mutating func sendPiece() -> Bool {
-        guard let peer else { return false }
+        guard isWelcomed else { return false }
         while let id = outbox.first, tasks[id] == nil { outbox.popFirst() }
         guard let id = outbox.first else { return false }
-        effects.append(.sendPiece(id, isReplicated: peer.isReplicated))
+        effects.append(.sendPiece(id))
         return true
     }
 
@@ -111,7 +111,7 @@ extension LeafMachine {
 
     /// Tells the root which shard the program works on.
     private mutating func announce() {
-        guard sendsAhead, let id = launched.first, let task = tasks[id], task.rootView == .given else { return }
+        guard isWelcomed, let id = launched.first, let task = tasks[id], task.rootView == .given else { return }
         tasks[id]?.rootView = .started
         send(.started(task.attempt))
     }
@@ -130,10 +130,10 @@ extension LeafMachine {
     }
 
     private mutating func returnShardsIfDue(now: MonotonicTime) {
-        let overruns: Bool = sendsAhead && intake == .open && hasWorkAtHand && now >= lookahead.overrunsAt
+        let overruns: Bool = isWelcomed && intake == .open && hasWorkAtHand && now >= lookahead.overrunsAt
         if overruns { intake = .holdingBack }
         if intake == .holdingBack, active == 0, launched.isEmpty { intake = .open }
-        if intake == .leaving || hasFailed && sendsAhead {
+        if intake == .leaving || hasFailed && isWelcomed {
             returnShards(keeping: 0)
         } else if overruns || intake == .holdingBack && hasNewShards {
             returnShards(keeping: launched.isEmpty ? 1 : 0)
@@ -147,7 +147,7 @@ extension LeafMachine {
         let attempts: [AttemptID] = surplus.compactMap { tasks[$0]?.attempt }
         for id in surplus { drop(id) }
         forgetDroppedInBacklog()
-        guard sendsAhead, mustAnswer || !attempts.isEmpty else { return }
+        guard isWelcomed, mustAnswer || !attempts.isEmpty else { return }
         asked = 0
         send(.returned(attempts))
         effects.append(.flush)

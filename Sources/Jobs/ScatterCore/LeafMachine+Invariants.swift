@@ -29,7 +29,7 @@ extension LeafMachine {
         }
 
         if case .ready = phase {
-            precondition(program != .none && preparation != .pending)
+            precondition(program != nil && preparation != .pending)
         } else {
             precondition(asked == 0, "only a leaf that is ready asks")
         }

@@ -4,19 +4,18 @@ import Model
 import ScatterJobs
 
 extension LeafMachine {
-    mutating func welcomed(by peer: PeerProtocol, epoch: Int?) {
+    mutating func welcomed(epoch: Int) {
         guard case .greeting(let node) = phase else { return }
-        phase = .welcomed(peer)
-        guard peer.isReplicated else { return }
+        phase = .welcomed
         self.epoch = epoch
-        if let node, peer.sendsAhead { send(.onNode(node)) }
+        if let node { send(.onNode(node)) }
         prepare()
     }
 
     /// Reads the job's record after each welcome, because the job may have been retried with other commands or files
     /// since the last root.
     private mutating func prepare() {
-        guard preparation == .none, case .welcomed(let peer) = phase, peer.isReplicated else { return }
+        guard preparation == .none, phase == .welcomed else { return }
         preparation = .pending
         effects.append(.readJob)
     }
@@ -28,14 +27,14 @@ extension LeafMachine {
             preparation = .none
             return effects.append(.disconnect(why: "the job has a newer root"))
         }
-        guard program != .replicated(key: job.key, run: job.run) else { return endPreparation() }
+        guard program != Program(key: job.key, run: job.run) else { return endPreparation() }
         // A retry may have other commands and files, so nothing of an earlier run is kept.
         for id in tasks(where: { _ in true }) { drop(id) }
         forgetDroppedInBacklog()
         launched = FIFO()
         endedEarly = []
         watched = nil
-        program = .none
+        program = nil
         slot = LeafSlot(isNeeded: job.spec.sharesSlots)
         lease = job.spec.here == nil ? nil : LeafLease()
         effects.append(.setUp(job))
@@ -46,7 +45,7 @@ extension LeafMachine {
 
     public mutating func didSetUp(_ job: ScatterJob) {
         guard !isStopped else { return }
-        program = .replicated(key: job.key, run: job.run)
+        program = Program(key: job.key, run: job.run)
         lookahead = Lookahead(isStream: job.spec.streamLeaf)
         // Interleave shards only if the job may have several leaves, so that a single leaf's program sees them in
         // order.
@@ -67,20 +66,15 @@ extension LeafMachine {
         if isConnected { send(.giveUp(why, standardError: standardError)) }
     }
 
-    public mutating func didFurnish() {
-        program = .unreplicated
-        becomeReady()
-    }
-
     private mutating func endPreparation() {
         let isForThisRoot: Bool = preparation == .pending
         preparation = .none
         if isForThisRoot { becomeReady() } else { prepare() }
     }
 
-    mutating func becomeReady() {
-        guard case .welcomed(let peer) = phase else { return }
-        phase = .ready(peer)
+    private mutating func becomeReady() {
+        guard phase == .welcomed else { return }
+        phase = .ready
         for task in tasks.values.sorted(by: { ($0.shard, $0.attempt) < ($1.shard, $1.attempt) }) {
             send(.offer(task.attempt, shard: task.shard, number: task.number))
         }
@@ -92,7 +86,7 @@ extension LeafMachine {
     /// `here` (all shards write into one shared directory) needs this. The signal is an empty `returned` message: after
     /// the first `returned` on a connection, that root knows that nothing else runs at this leaf.
     private mutating func endOffers() {
-        if lease != nil, sendsAhead, preparation != .outdated { send(.returned([])) }
+        if lease != nil, isWelcomed, preparation != .outdated { send(.returned([])) }
     }
 
     mutating func adopted(_ old: AttemptID, as new: AttemptID) {
@@ -107,7 +101,7 @@ extension LeafMachine {
         // An adopted attempt counts as started.
         tasks[id]?.rootView = .started
         effects.append(.adopt(id, as: new))
-        guard watched?.id != id || !awaitsRecord else { return sendsAhead ? send(.started(new)) : proceed() }
+        guard watched?.id != id || !awaitsRecord else { return send(.started(new)) }
         if tasks[id]?.stage == .ended { outbox.append(id) }
     }
 }

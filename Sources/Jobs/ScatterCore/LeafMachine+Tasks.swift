@@ -19,7 +19,7 @@ extension LeafMachine {
         active += 1
         hasNewShards = true
         lookahead.inputBytes = order.inputBytes
-        effects.append(.create(id, order, keepsFailure: peer?.keepsFailures ?? false))
+        effects.append(.create(id, order))
     }
 
     func task(receiving attempt: AttemptID) -> LeafTaskID? {
@@ -35,9 +35,7 @@ extension LeafMachine {
     // MARK: - Input
 
     mutating func inputEnded(_ id: LeafTaskID, now: MonotonicTime) {
-        guard let parts = tasks[id]?.storedInput, !parts.isEmpty, peer?.isReplicated == true else {
-            return enqueue(id, now: now)
-        }
+        guard let parts = tasks[id]?.storedInput, !parts.isEmpty else { return enqueue(id, now: now) }
         tasks[id]?.stage = .fetching
         tasks[id]?.storedInput = []
         effects.append(.fetchInput(id, parts))
@@ -124,13 +122,13 @@ extension LeafMachine {
 
     /// The whole body of the first result in the outbox has been sent.
     public mutating func bodySent(_ id: LeafTaskID, _ outcome: AttemptOutcome, _ facts: AttemptFacts) {
-        guard outbox.first == id, let peer, let task = tasks[id] else { return }
+        guard outbox.first == id, isWelcomed, let task = tasks[id] else { return }
         outbox.popFirst()
-        send(peer.isReplicated ? .finished(task.attempt, outcome, facts) : .ended(task.attempt, outcome))
+        send(.finished(task.attempt, outcome, facts))
         // Send the result of a retried shard at once. If it stayed in the buffer and the next shard killed this leaf,
         // the root would count that loss against the retried shard too.
         if task.number > 1 || task.isWatched { effects.append(.flush) }
-        if !peer.isReplicated || outcome != .exited(0) { drop(id) }
+        if outcome != .exited(0) { drop(id) }
     }
 
     /// Forgets a task whose result is no longer needed, and stops it if it runs.

@@ -3,10 +3,9 @@
 //     dialling ──▶ greeting ──▶ welcomed ──▶ ready          any phase ──▶ stopped
 //         ▲────────────┴────────────┴──────────┘
 //
-// In a replicated job (one that the cluster stores) the leaf keeps each result until the root has committed it. It
-// keeps working while there is no root, and the next root takes over the results and the running attempts. The job of
-// an older client is not replicated, so a lost connection ends its running attempts. In a job with `here`, all shards
-// write into one shared directory. Its leaves need a lease, and their attempts end when the lease expires.
+// The leaf keeps each result until the root has committed it. It keeps working while there is no root, and the next
+// root takes over the results and the running attempts. In a job with `here`, all shards write into one shared
+// directory. Its leaves need a lease, and their attempts end when the lease expires.
 //
 // A leaf that is told to stop first stops its program. Until that has ended, the leaf keeps its slot and its connection,
 // so that the node gives the cores to nobody else, and the root does not start the shard again.
@@ -29,8 +28,8 @@ public struct LeafMachine {
         /// The leaf has sent `leafHello` on a connection through this node, and waits for the root's answer.
         case greeting(through: NodeID?)
         /// The root has answered, and the leaf gets its program ready.
-        case welcomed(PeerProtocol)
-        case ready(PeerProtocol)
+        case welcomed
+        case ready
         case stopped
     }
 
@@ -60,10 +59,9 @@ public struct LeafMachine {
     }
 
     /// What the job's program was set up for.
-    enum Program: Equatable {
-        case none
-        case unreplicated
-        case replicated(key: UInt64, run: Int)
+    struct Program: Equatable {
+        let key: UInt64
+        let run: Int
     }
 
     struct Task {
@@ -106,10 +104,10 @@ public struct LeafMachine {
     var intake: Intake = .open
     /// The leaf's exit code, once it has been told to stop and waits for its program.
     var pendingExit: Int32?
-    var program: Program = .none
+    var program: Program?
     var preparation: Request = .none
     var epochCheck: Request = .none
-    /// The epoch of the latest root of a replicated job. Each new root has a higher epoch.
+    /// The epoch of the latest root. Each new root has a higher epoch.
     var epoch: Int?
     var slot: LeafSlot = LeafSlot(isNeeded: false)
     var slotWait: SlotWait = .none
@@ -159,13 +157,8 @@ public struct LeafMachine {
     /// offer, so a root would conclude that nothing runs there.
     public var isEnding: Bool { isStopped || pendingExit != nil }
 
-    /// Nil unless a root has welcomed the leaf on the present connection.
-    public var peer: PeerProtocol? {
-        switch phase {
-        case .welcomed(let peer), .ready(let peer): peer
-        case .dialling, .greeting, .stopped: nil
-        }
-    }
+    /// Whether a root has welcomed the leaf on the present connection.
+    public var isWelcomed: Bool { phase == .welcomed || phase == .ready }
 
     /// Whether the leaf has shards that have not reached the program.
     public var hasUnstartedShards: Bool { tasks.values.contains(where: \.stage.isUnstarted) }
@@ -174,7 +167,6 @@ public struct LeafMachine {
     public var awaitsRecord: Bool { watched?.isHeld == true }
 
     var isConnected: Bool { phase != .dialling && phase != .stopped }
-    var sendsAhead: Bool { peer?.sendsAhead ?? false }
 
     /// The next effect for the driver to carry out. ``LeafEffect/advance`` comes last, so that the conditions that the
     /// driver then reports reflect all other effects.
@@ -202,22 +194,17 @@ public struct LeafMachine {
         outbox = FIFO()
         if preparation == .pending { preparation = .outdated }
         if epochCheck == .pending { epochCheck = .outdated }
-        for id in tasks(where: { $0.stage.isUnstarted || program == .unreplicated }) { drop(id) }
+        for id in tasks(where: \.stage.isUnstarted) { drop(id) }
         forgetDroppedInBacklog()
         for index in tasks.indices { tasks.values[index].rootView = .unknown }
         advanceSoon()
     }
 
-    /// - Parameter isCurrent: whether the root speaks the current protocol revision (``GatherLimits/revision``).
-    public mutating func received(_ message: GatherMessage, isCurrent: Bool, now: MonotonicTime) {
+    public mutating func received(_ message: GatherMessage, now: MonotonicTime) {
         guard isConnected else { return }
         rootHeardAt = now
         switch message {
-        case .durable(let epoch): welcomed(by: PeerProtocol(isReplicated: true, isCurrent: isCurrent), epoch: epoch)
-        case .leafWelcome: welcomed(by: PeerProtocol(isReplicated: false, isCurrent: isCurrent), epoch: nil)
-        case .file(let path, let executable, let bytes, let isLast):
-            effects.append(.addFile(path: path, isExecutable: executable, bytes: bytes, isLast: isLast))
-        case .filesEnd: if program == .none { effects.append(.furnish) } else { becomeReady() }
+        case .durable(let epoch): welcomed(epoch: epoch)
         case .shard(let order): admit(order)
         case .shardInput(let attempt, let bytes):
             if let id = task(receiving: attempt) { effects.append(.appendInput(id, bytes)) }
@@ -253,11 +240,11 @@ public struct LeafMachine {
         // A held shard waits for the next root, but must not keep other jobs from the node for long.
         if let id = watched?.id, awaitsRecord, !isConnected, now - rootHeardAt > settings.rootSilence { drop(id) }
         guard isConnected else { return }
-        let blocked: Task? = peer?.isReplicated == true && conditions.isIdle && !awaitsRecord ? nextTaskToRun : nil
+        let blocked: Task? = isWelcomed && conditions.isIdle && !awaitsRecord ? nextTaskToRun : nil
         send(blocked.map { .queued($0.attempt) } ?? .alive)
         let silence: TimeSpan = now - conditions.lastHeard
         if silence > settings.rootSilence {
-            if sendsAhead { send(.redialling) }
+            if isWelcomed { send(.redialling) }
             effects.append(.disconnect(why: "it has said nothing for \(settings.rootSilence)"))
         } else if silence > LeafMachine.doubt, epochCheck == .none, epoch != nil {
             epochCheck = .pending
@@ -349,7 +336,7 @@ public struct LeafMachine {
 
     private mutating func exit(code: Int32) {
         guard !isStopped else { return }
-        if sendsAhead { send(.leaving) }
+        if isWelcomed { send(.leaving) }
         phase = .stopped
         effects.append(.exit(code))
     }

@@ -77,12 +77,6 @@ public enum LeafEffect: Equatable, Sendable {
     case readUpdate
     /// Answered by ``LeafMachine/leasesRead(_:now:)``, after a linearizable read.
     case readLeases
-    /// Write a part of one of the job's files. Only used if the job is not stored in the cluster (not replicated), so
-    /// that the root sends the files itself.
-    case addFile(path: String, isExecutable: Bool, bytes: [UInt8], isLast: Bool)
-    /// All files of a job that is not replicated have arrived, so set up its program. Answered by
-    /// ``LeafMachine/didFurnish()``.
-    case furnish
 
     // Effects on the stream over which the leaf requests slots (turns on the cores) from its node.
     /// Open a new stream for slots, and keep it open. Answered by ``LeafMachine/slots(_:now:)``.
@@ -90,7 +84,7 @@ public enum LeafEffect: Equatable, Sendable {
     case slot(SlotRequest)
 
     // Effects on shards.
-    indirect case create(LeafTaskID, ShardOrder, keepsFailure: Bool)
+    indirect case create(LeafTaskID, ShardOrder)
     /// Answered by ``LeafMachine/inputNotKept(_:)`` if it fails.
     case appendInput(LeafTaskID, [UInt8])
     /// Answered by ``LeafMachine/inputFetched(_:isWhole:now:)``.
@@ -102,7 +96,7 @@ public enum LeafEffect: Equatable, Sendable {
     /// Answered by ``LeafMachine/resultStored(_:)``, also if it fails or the task is dropped meanwhile.
     case storeResult(LeafTaskID, epoch: Int)
     /// Send the next piece of the result's body. After the last, answer with ``LeafMachine/bodySent(_:_:_:)``.
-    case sendPiece(LeafTaskID, isReplicated: Bool)
+    case sendPiece(LeafTaskID)
     /// A root has adopted the task under a new attempt id, and has received none of its result yet.
     case adopt(LeafTaskID, as: AttemptID)
     /// Forget the task, and stop it if it runs.

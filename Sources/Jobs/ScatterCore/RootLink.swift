@@ -14,7 +14,6 @@ struct RootLink {
     enum Transfer: Equatable {
         /// Nothing may be sent before the welcome.
         case held
-        case sendingFiles
         case idle
         case finding(Order)
         case sending(AttemptID)
@@ -47,7 +46,6 @@ struct RootLink {
     var pod: String = ""
     var node: String = ""
     var store: NodeID?
-    var peer: PeerProtocol = .oldest
     /// The end of the standard output of a setup that has failed on this leaf.
     var setupOutput: String = ""
 
@@ -57,8 +55,8 @@ struct RootLink {
     var unsent: Set<AttemptID> = []
     /// The attempts in `unsent` that the leaf already knows about.
     var announced: Set<AttemptID> = []
-    /// The attempt that, according to the leaf's last heartbeat, waits for a slot (a turn on one of the node's cores).
-    var blocked: AttemptID?
+    /// Whether the leaf, according to its last heartbeat, waits for a slot (a turn on one of the node's cores).
+    var isBlocked: Bool = false
     /// When the leaf first offered an attempt or asked for a shard.
     var readyAt: MonotonicTime?
     /// The requests for shards that the plan has not heard of, because the leaf's node is unsteady.
@@ -66,6 +64,6 @@ struct RootLink {
 
     /// Whether `attempt`, which must be the leaf's oldest, may have begun.
     func mayRun(_ attempt: AttemptID) -> Bool {
-        (peer.sendsAhead ? blocked == nil : attempt != blocked) && !unsent.contains(attempt)
+        !isBlocked && !unsent.contains(attempt)
     }
 }

@@ -124,22 +124,17 @@ extension RootMachine {
         attempts.values[index].blobs += blobs
     }
 
-    /// - Parameter reported: nil from an older leaf, which sends either the result or the end of the standard error.
     mutating func ended(
-        _ id: AttemptID, _ outcome: AttemptOutcome, _ reported: AttemptFacts?, at: Int, now: MonotonicTime
+        _ id: AttemptID, _ outcome: AttemptOutcome, _ reported: AttemptFacts, at: Int, now: MonotonicTime
     ) {
         started(id, at: at, now: now)
         guard let index = index(of: id, from: links[at].id) else { return }
         let blobs: [Blob] = attempts.values[index].blobs
         // Stored blobs also contain the result's header, so their total size is only an upper bound on the body's size.
         let stored: Int = blobs.reduce(0) { $0 + $1.size - ResultBlob.prefixBytes }
-        let size: Int = blobs.isEmpty ? attempts.values[index].bodyBytes : min(stored, reported?.bodyBytes ?? 0)
+        let size: Int = blobs.isEmpty ? attempts.values[index].bodyBytes : min(stored, reported.bodyBytes)
         var outcome: AttemptOutcome = outcome
-        var facts: AttemptFacts = reported ?? AttemptFacts()
-        if reported == nil {
-            facts.exitCode = outcome.exitStatus
-            if outcome.verdict == .done { facts.outputBytes = size } else { facts.errorBytes = size }
-        }
+        var facts: AttemptFacts = reported
         let limit: Int = settings.resultLimit.bytes
         if facts.bodyBytes != size || size > limit {
             outcome = size > limit ? .impossible("the result is larger than \(limit >> 30) GiB") : .cancelled

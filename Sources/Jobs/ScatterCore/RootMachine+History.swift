@@ -28,10 +28,10 @@ struct AttemptNotes {
     fileprivate var nextRound: MonotonicTime = .zero
     fileprivate var nextSample: MonotonicTime = .zero
 
-    init(_ job: ScatterJob, isReplicated: Bool) {
+    init(_ job: ScatterJob) {
         // If two roots have ended, a shard may have killed them. It would be among the first unfinished ones.
         precautions = job.epoch - job.history.epochBeforeRun > 2 ? 64 : 0
-        run = isReplicated && job.createdAtLevel >= FeatureLevel.attemptHistory ? job.run : nil
+        run = job.createdAtLevel >= FeatureLevel.attemptHistory ? job.run : nil
         for attempt in job.history.attempts where attempt.run == job.run && !job.isSettled(attempt.shard) {
             slowShards.insert(attempt.shard)
             if attempt.state == .running { open[attempt.id] = Open(attempt: attempt) }
@@ -97,7 +97,7 @@ extension RootMachine {
 
     /// Call this when the leaf has been sent the attempt's order.
     mutating func watchIfNeeded(_ grant: ShardGrant, at: Int) {
-        guard grant.crowdLimit != nil || notes.precautions > 0, plan.options.separates, links[at].peer.sendsAhead,
+        guard grant.crowdLimit != nil || notes.precautions > 0, plan.options.separates,
             ScatterPods.isLeaf(links[at].pod, of: jobID),
             grant.crowdLimit != nil || !DirectShards.numbers.contains(grant.shard)
         else { return }

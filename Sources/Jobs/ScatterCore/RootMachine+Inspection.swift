@@ -37,9 +37,7 @@ extension RootMachine {
         }
     }
 
-    func isInspectable(_ leaf: LeafID) -> Bool {
-        position(of: leaf).map { links[$0].peer.knowsInspection } ?? false
-    }
+    func isInspectable(_ leaf: LeafID) -> Bool { position(of: leaf) != nil }
 
     private func label(of shard: Int) -> String {
         attempts.lazy.filter { $0.value.shard == shard }.min { $0.key < $1.key }?.value.label ?? ""

@@ -20,16 +20,15 @@ extension RootMachine {
         return LeafID(lastLink)
     }
 
-    /// - Parameter isCurrent: whether the peer speaks the current protocol revision (``GatherLimits/revision``).
-    public mutating func received(_ message: GatherMessage, from leaf: LeafID, isCurrent: Bool, now: MonotonicTime) {
+    public mutating func received(_ message: GatherMessage, from leaf: LeafID, now: MonotonicTime) {
         guard let at = position(of: leaf) else { return }
         switch message {
         case .leafHello(let pod, let node) where unsteady.refuses(pod, on: node): disconnected(leaf, now: now)
-        case .leafHello(let pod, let node): greeted(at, pod: pod, node: node, isCurrent: isCurrent)
+        case .leafHello(let pod, let node): greeted(at, pod: pod, node: node)
         case .onNode(let node): links[at].store = node
         case .ask: ask(at, now: now)
         case .started(let attempt):
-            links[at].blocked = nil
+            links[at].isBlocked = false
             started(attempt, at: at, now: now)
             recordStart(of: attempt, at: leaf, now: now)
         case .returned(let attempts):
@@ -58,16 +57,15 @@ extension RootMachine {
             enqueue(.input(attempt, shard: shard), at: at)
         case .inspection(let inspection): inspect(inspection, at: at, now: now)
         case .direct(let message): effects.append(.direct(message, from: leaf))
-        case .ended(let attempt, let outcome): ended(attempt, outcome, nil, at: at, now: now)
         case .finished(let attempt, let outcome, let facts):
             endOutage(at: at, now: now)
             ended(attempt, outcome, facts, at: at, now: now)
         case .giveUp(let why, let standardError): gaveUp(at, why, standardError: standardError, now: now)
         case .alive:
-            links[at].blocked = nil
+            links[at].isBlocked = false
             heardHeartbeat(at: at, now: now)
-        case .queued(let attempt):
-            links[at].blocked = attempt
+        case .queued:
+            links[at].isBlocked = true
             review(now: now)
             plan.blocked(leaf)
             heardHeartbeat(at: at, now: now)
@@ -75,12 +73,11 @@ extension RootMachine {
         }
     }
 
-    private mutating func greeted(_ at: Int, pod: String, node: String, isCurrent: Bool) {
+    private mutating func greeted(_ at: Int, pod: String, node: String) {
         if links[at].phase == .connected { links[at].phase = .greeted }
         links[at].pod = pod
         // A leaf without a node name counts as a node of its own, named after its pod.
         links[at].node = node.isEmpty ? pod : node
-        links[at].peer = PeerProtocol(isReplicated: settings.isReplicated, isCurrent: isCurrent)
         if links[at].isDismissed { send(.stop, to: links[at].id) } else { welcome(at) }
     }
 
@@ -90,22 +87,15 @@ extension RootMachine {
         let leaf: LeafID = links[at].id
         links[at].phase = .welcomed
         plan.connected(leaf, node: links[at].node)
-        if settings.isReplicated {
-            send(.durable(epoch: epoch), to: leaf)
-            beginNextTransfer(at)
-        } else {
-            links[at].transfer = .sendingFiles
-            effects.append(.transfer(.files, to: leaf))
-        }
+        send(.durable(epoch: epoch), to: leaf)
+        beginNextTransfer(at)
     }
 
     mutating func ask(_ at: Int, now: MonotonicTime) {
         if silent.needsPlacement { stopAwaiting(pod: links[at].pod, now: now) } else { review(now: now) }
         links[at].readyAt = links[at].readyAt ?? now
         guard !unsteady.avoids(links[at].node) else { return links[at].withheldAsks += 1 }
-        plan.ask(
-            links[at].id, node: links[at].node, store: links[at].store, reportsStarts: links[at].peer.sendsAhead,
-            now: now)
+        plan.ask(links[at].id, node: links[at].node, store: links[at].store, reportsStarts: true, now: now)
     }
 
     /// The pod has reported every attempt that it has from earlier connections. That may allow the root to dispatch.
@@ -117,7 +107,7 @@ extension RootMachine {
 
     /// Lets a leaf drop results that are committed, or were sent to the client of a direct shard.
     public mutating func release(_ attempts: [AttemptID], at leaf: LeafID) {
-        guard let at = position(of: leaf), links[at].peer.isReplicated else { return }
+        guard position(of: leaf) != nil else { return }
         for start in stride(from: 0, to: attempts.count, by: RootMachine.releaseLimit) {
             send(.release(Array(attempts[start...].prefix(RootMachine.releaseLimit))), to: leaf)
         }
@@ -161,12 +151,11 @@ extension RootMachine {
         let link: RootLink = links.remove(at: at)
         effects.append(.close(leaf))
         review(now: now)
-        // In a job that is not replicated, the leaf stops its shard when it loses the connection.
         silent.disconnected(
-            leaf, pod: link.pod, node: link.node, isSilent: isSilent && link.peer.isReplicated,
+            leaf, pod: link.pod, node: link.node, isSilent: isSilent,
             isOverdue: outages.isOverdue(link.pod), mayRun: link.mayRun,
             machine: &plan, now: now)
-        beginOutage(of: link, isSilent: isSilent && link.peer.isReplicated, now: now)
+        beginOutage(of: link, isSilent: isSilent, now: now)
     }
 
     // MARK: - Leaves that cannot run the job

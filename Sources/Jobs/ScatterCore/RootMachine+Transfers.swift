@@ -44,7 +44,7 @@ extension RootMachine {
                 inputBytes: input.bytes + input.headerBytes)
             send(.shard(shard), to: leaf)
             watchIfNeeded(grant, at: at)
-            byReference = !isDirect && links[at].peer.isReplicated && input.bytes >= settings.largeShardBytes
+            byReference = !isDirect && input.bytes >= settings.largeShardBytes
         }
         links[at].transfer = .sending(attempt)
         effects.append(.transfer(.sendInput(attempt, byReference: byReference), to: leaf))
@@ -54,7 +54,6 @@ extension RootMachine {
         guard let at = position(of: leaf) else { return }
         switch links[at].transfer {
         case .held, .idle: return
-        case .sendingFiles: break
         case .finding(let order): links[at].announced.remove(order.attempt)
         case .sending(let attempt):
             links[at].announced.remove(attempt)

@@ -38,10 +38,9 @@ public struct RootMachine {
         case pending(since: MonotonicTime)
     }
 
-    /// Why the job as a whole has failed or was cancelled.
+    /// Why the job as a whole has failed.
     struct Abort {
         var failure: GatherFailure
-        var cancels: Bool
         var setupOutput: String
     }
 
@@ -95,11 +94,11 @@ public struct RootMachine {
         jobID = job.id
         spec = job.spec
         stopWait = job.stopWait
-        storesDetails = settings.isReplicated && job.createdAtLevel >= FeatureLevel.resultDetails
+        storesDetails = job.createdAtLevel >= FeatureLevel.resultDetails
         grid = job.spec.grid.isEmpty ? nil : try? Grid(job.spec.grid)
         opensAt = now + (epoch - job.run > 1 ? RootMachine.adoptionTime : .zero)
         hasFiles = job.isOpen
-        notes = AttemptNotes(job, isReplicated: settings.isReplicated)
+        notes = AttemptNotes(job)
         updates = job.steering.updates
         var plan = GatherMachine(claiming: job, elapsed: elapsed, observesFitness: settings.isPlacedByLeader, now: now)
         var lastLink: UInt64 = 0
@@ -162,7 +161,7 @@ public struct RootMachine {
     public func end(of job: ScatterJob) -> JobEnd {
         // A leaf whose setup failed does no harm if the shards that were running then were the last ones.
         let abort: Abort? = plan.state == .succeeded ? nil : abort
-        var end = JobEnd(abort.map { $0.cancels ? .cancelled : .failed } ?? plan.state)
+        var end = JobEnd(abort == nil ? plan.state : .failed)
         end.deadlinePassed = plan.deadlinePassed
         end.failure = abort?.failure
         end.setupOutput = abort?.setupOutput ?? ""
@@ -177,7 +176,6 @@ public struct RootMachine {
     public mutating func confirmed(epoch: Int, at time: MonotonicTime) { confirmation = (epoch, time) }
 
     private func hasLease(now: MonotonicTime) -> Bool {
-        guard settings.isReplicated else { return true }
         guard let confirmation, confirmation.epoch == epoch else { return false }
         return now - confirmation.at < RootMachine.lease
     }
@@ -292,17 +290,17 @@ public struct RootMachine {
 
     // MARK: - The end
 
-    /// Fails or cancels the job as a whole. What is finished is still committed.
-    public mutating func fail(_ why: String, cause: Cause? = nil, cancels: Bool = false, now: MonotonicTime) {
+    /// Fails the job as a whole. What is finished is still committed.
+    public mutating func fail(_ why: String, cause: Cause? = nil, now: MonotonicTime) {
         let failure = GatherFailure(shard: nil, node: settings.node, attempts: 1, error: why, cause: cause)
-        end(by: Abort(failure: failure, cancels: cancels, setupOutput: ""), now: now)
+        end(by: Abort(failure: failure, setupOutput: ""), now: now)
     }
 
     /// - Parameter sparesRunning: whether the failure is confined to a leaf that has run no shard.
     mutating func fail(by report: LeafFailure, sparesRunning: Bool, now: MonotonicTime) {
         let failure = GatherFailure(
             shard: nil, node: report.node, attempts: 1, error: report.why, standardError: report.standardError)
-        let abort = Abort(failure: failure, cancels: false, setupOutput: report.output)
+        let abort = Abort(failure: failure, setupOutput: report.output)
         guard sparesRunning else { return end(by: abort, now: now) }
         guard plan.state == .running, self.abort == nil else { return }
         self.abort = abort

@@ -5,8 +5,6 @@ import ScatterJobs
 public struct RootSettings: Sendable {
     /// The name of the root's node.
     public var node: String
-    /// Whether the cluster stores the job. False for the job of a client of release 0.1.0.
-    public var isReplicated: Bool
     /// Whether the cluster's leader places the job's pods, so that a leaf on an unfit node can be replaced.
     public var isPlacedByLeader: Bool
     /// A leaf that is silent for longer loses its connection.
@@ -19,11 +17,10 @@ public struct RootSettings: Sendable {
     public var wallOffset: Int64 = 0
 
     public init(
-        node: String, isReplicated: Bool, isPlacedByLeader: Bool, leafSilence: TimeSpan,
+        node: String, isPlacedByLeader: Bool, leafSilence: TimeSpan,
         resultLimit: (bytes: Int, blobs: Int), largeShardBytes: UInt64
     ) {
         self.node = node
-        self.isReplicated = isReplicated
         self.isPlacedByLeader = isPlacedByLeader
         self.leafSilence = leafSilence
         self.resultLimit = resultLimit
@@ -89,7 +86,7 @@ public enum AttemptEvent: Equatable, Sendable {
 
 /// A shard that a client's inspection asks about.
 public struct InspectedShard: Equatable, Sendable {
-    /// The leaf to ask; nil if it is silent, or its release does not support inspection.
+    /// The leaf to ask; nil if it is silent.
     public var leaf: LeafID?
     /// What the root knows of the shard, in case the leaf does not answer.
     public var presumed: ShardActivity
@@ -101,9 +98,6 @@ public enum RootEffect: Equatable, Sendable {
     /// A step of sending data to a leaf, which may wait for the content store or the connection. A leaf has one step at
     /// a time. Any step may be answered by ``RootMachine/transferFailed(to:_:now:)``.
     public enum Transfer: Equatable, Sendable {
-        /// Welcome the leaf to a job that is not replicated, and send it the job's files. Answered by
-        /// ``RootMachine/transferEnded(to:)``.
-        case files
         /// Answered by ``RootMachine/inputFound(_:for:now:)``, or by ``RootMachine/transferEnded(to:)`` if the shard is
         /// no longer wanted.
         case findInput(AttemptID, shard: Int)

@@ -1,5 +1,5 @@
-// Files for scatter-gather jobs: temporary files without a name (spools), a result buffer that moves to disk when it
-// grows, and a reader for files and pipes that does not block the event loop.
+// Files for scatter-gather jobs: temporary files without a name (spools), and a result buffer that moves to disk when
+// it grows.
 import EventLoop
 import Glibc
 import Model
@@ -71,68 +71,6 @@ final class SpoolFile {
 
     /// Moves the descriptor to the beginning, for a child process that reads the file.
     func rewind() { lseek(descriptor, 0, SEEK_SET) }
-}
-
-/// A long spool that consists of several files. A file is deleted as soon as none of its data is needed.
-final class SegmentedSpool {
-    private let directory: String
-    private let segmentBytes: UInt64
-    /// The files of the spool; nil for those that are deleted.
-    private var segments: [SpoolFile?] = []
-    /// The number of bytes in each segment that are no longer needed.
-    private var forgotten: [UInt64] = []
-    private(set) var count: UInt64 = 0
-    private var head: UInt64 = 0
-
-    init(in directory: String, segmentBytes: UInt64 = 64 << 20) {
-        self.directory = directory
-        self.segmentBytes = segmentBytes
-    }
-
-    func append(_ bytes: [UInt8]) throws(CoterieError) {
-        var rest = bytes[...]
-        while !rest.isEmpty {
-            if count == UInt64(segments.count) * segmentBytes {
-                segments.append(try SpoolFile(in: directory))
-                forgotten.append(0)
-            }
-            let room = UInt64(segments.count) * segmentBytes - count
-            let part = rest.prefix(Int(min(room, UInt64(rest.count))))
-            try segments[segments.count - 1]?.append(Array(part))
-            count += UInt64(part.count)
-            rest = rest.dropFirst(part.count)
-        }
-    }
-
-    /// Reads at most `limit` bytes, and fewer at the end of the data or of a segment. Throws for data that has been
-    /// deleted.
-    func read(at offset: UInt64, limit: Int) throws(CoterieError) -> [UInt8] {
-        guard offset < count else { return [] }
-        guard let segment = segments[Int(offset / segmentBytes)] else {
-            throw CoterieError(.failed, "this part of the data was given up already")
-        }
-        return try segment.read(at: offset % segmentBytes, limit: limit)
-    }
-
-    /// Marks bytes as no longer needed. Mark each byte only once.
-    func forget(_ start: UInt64, _ end: UInt64) {
-        var start = start
-        let end = min(end, count)
-        while start < end {
-            let index = Int(start / segmentBytes)
-            let stop = min(end, UInt64(index + 1) * segmentBytes)
-            forgotten[index] += stop - start
-            if forgotten[index] >= segmentBytes { segments[index] = nil }
-            start = stop
-        }
-    }
-
-    /// Marks all bytes before `offset` as no longer needed. Do not combine with ``forget(_:_:)``.
-    func forget(before offset: UInt64) {
-        guard offset > head else { return }
-        forget(head, offset)
-        head = offset
-    }
 }
 
 /// The input or the result of one attempt at a shard.
@@ -208,14 +146,6 @@ final class ResultBuffer {
         if let file { return try file.read(at: offset, limit: limit) }
         return offset == 0 && limit >= memory.count ? memory : Array(memory.dropFirst(Int(offset)).prefix(limit))
     }
-}
-
-/// Reads up to `limit` bytes. Blocks. The result is empty at the end of the input.
-package func readSome(_ descriptor: Int32, at offset: off_t?, limit: Int) -> Result<[UInt8], CoterieError> {
-    guard let bytes = readChunk(descriptor, at: offset, limit: limit) else {
-        return .failure(failure("cannot read the input"))
-    }
-    return .success(bytes)
 }
 
 /// Input that can be read again from any position. A file is read directly; the data of a pipe is also stored in a

@@ -16,21 +16,6 @@ public struct GatherRootOptions: Sendable {
     /// A leaf that is silent for this long loses its shards, except the one that it is running: see ``SilentLeaves``.
     public var leafSilence = TimeSpan.seconds(6)
 
-    // The following options apply only to jobs that are not replicated. The data of such a job exists only in the root,
-    // not in the cluster.
-
-    /// A client feeds the job and takes the result. The job waits for the client and does not continue without it.
-    public var attached = false
-    /// The client that creates the job sets this variable if it wants to know what each node does.
-    package static let nodesVariable = "COTERIE_GATHER_NODES"
-    public var tellsNodes = environmentVariable(nodesVariable) != nil
-    /// How much input, and how much output that the client has not taken, may wait on the disk.
-    public var spoolLimit = 256 << 20
-    /// How long a job continues without its client.
-    public var clientTimeout = TimeSpan.seconds(60)
-    /// How long a result is kept for a client that fetches it.
-    public var retention = TimeSpan.seconds(600)
-
     /// Whether the cluster's leader places the job's pods on nodes. False in a pool (a root and leaves that stay up on
     /// Kubernetes), and for pods that the user has applied by hand.
     var isPlacedByLeader: Bool { spec == nil && !node.isEmpty }
@@ -42,8 +27,7 @@ public struct GatherLeafOptions: Sendable {
     public var gather: String
     /// The name of the root's pod.
     public var root: String
-    /// The specification and a directory with files, if the job is not replicated.
-    public var spec: ScatterGatherSpec?
+    /// A directory in the pod with the job's files, for a leaf that was applied by hand.
     public var files: String?
     public var scratch = PlainContainer.directory ?? environmentVariable("TMPDIR") ?? "/tmp"
     public var name = ProgramIdentity.current.name
@@ -51,10 +35,9 @@ public struct GatherLeafOptions: Sendable {
     /// After this long without a message from the root, the leaf connects again.
     public var rootSilence = TimeSpan.seconds(10)
 
-    public init(gather: String, root: String, spec: ScatterGatherSpec? = nil) {
+    public init(gather: String, root: String) {
         self.gather = gather
         self.root = root
-        self.spec = spec
     }
 
     /// What every command of the leaf finds in its environment.

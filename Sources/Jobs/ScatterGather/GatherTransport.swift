@@ -1,4 +1,4 @@
-// The connections of a scatter-gather job between root, leaves, client and cluster, as protocols. Tests replace them
+// The connections of a scatter-gather job between root, leaves and cluster, as protocols. Tests replace them
 // with socket pairs in one process.
 import Client
 import EventLoop
@@ -7,7 +7,6 @@ import PatternKit
 import ScatterClient
 import ScatterCore
 import ScatterJobs
-import Scheduling
 import Wire
 
 /// A byte stream in both directions with back-pressure. No callback follows ``close()``.
@@ -20,8 +19,6 @@ public protocol GatherStream: AnyObject {
     func start(
         onBytes: @escaping (ArraySlice<UInt8>) -> Void, onEnd: @escaping () -> Void,
         onClose: @escaping (CoterieError?) -> Void)
-    func pauseReading()
-    func resumeReading()
     func close()
 }
 
@@ -33,14 +30,13 @@ public protocol GatherTransport: AnyObject {
     /// renewals are automatic.
     func listen(
         _ service: String, onConnection: @escaping (any GatherStream) -> Void, then: @escaping (CoterieError?) -> Void)
-    func command(_ command: SchedulingCommand, then: @escaping (Result<SchedulingResult, CoterieError>) -> Void)
     /// Sends lines of the ``GatherAttemptRecord``, which describe the job's attempts, to this pod's node.
     func record(_ lines: String, gather: String, then: @escaping (CoterieError?) -> Void)
     /// The job's document, as printed by `gather show`.
     func gather(_ id: String, then: @escaping (Result<JSONValue, CoterieError>) -> Void)
     /// At least those members of the document that one leaf needs: the job's state, and the leaf's lease.
     func leaf(_ pod: String, of id: String, then: @escaping (Result<JSONValue, CoterieError>) -> Void)
-    /// Access to the record and the data of a job that the cluster stores (a replicated job).
+    /// Access to the record and the data of a job.
     func backend(for id: String) -> any ScatterBackend
     /// Stops listening.
     func close()
@@ -130,17 +126,6 @@ public final class ClusterGatherTransport: GatherTransport {
         }
     }
 
-    public func command(_ command: SchedulingCommand, then: @escaping (Result<SchedulingResult, CoterieError>) -> Void)
-    {
-        client.command(.scheduling(command)) { answer in
-            switch answer {
-            case .success(.scheduling(let result)): then(result.error.map { .failure($0) } ?? .success(result))
-            case .success: then(.failure(CoterieError(.failed, "an answer of the wrong kind")))
-            case .failure(let error): then(.failure(error))
-            }
-        }
-    }
-
     public func record(_ lines: String, gather: String, then: @escaping (CoterieError?) -> Void) {
         let order: JSONValue = ["verb": "attempts", "gather": .string(gather), "lines": .string(lines)]
         client.admin(order) { answer in
@@ -163,7 +148,7 @@ public final class ClusterGatherTransport: GatherTransport {
 }
 
 /// Sends and receives ``GatherMessage`` values over a stream.
-package final class GatherChannel {
+final class GatherChannel {
     private static let batchBytes = 32 << 10
     private static let lingerTime = TimeSpan.milliseconds(10)
 
@@ -172,15 +157,12 @@ package final class GatherChannel {
     /// With ``batchesWrites``: whether messages may wait up to ``lingerTime``, so that several turns share a write. Set
     /// it when the peer does not need the messages at once.
     var isLingering = false { didSet { scheduleFlush() } }
-    /// Whether the peer knows the messages of this release. Valid from its first message.
-    private(set) var peerIsCurrent = false
     private var unwritten: [UInt8] = []
     private var isFlushScheduled = false
     private var lingering: LoopTimer?
     private let stream: any GatherStream
     private var decoder = FrameDecoder(limit: GatherLimits.messageBytes)
     private(set) var isClosed = false
-    private var isPaused = false
     private var onMessage: ((GatherMessage) -> Void)?
     private var onClosed: ((String) -> Void)?
     /// When the last bytes arrived from the peer.
@@ -188,7 +170,7 @@ package final class GatherChannel {
     private let loop: EventLoop
 
     /// `onClosed` receives the reason, once. Not called after ``close()``.
-    package init(
+    init(
         _ stream: any GatherStream, loop: EventLoop, onMessage: @escaping (GatherMessage) -> Void,
         onClosed: @escaping (String) -> Void
     ) {
@@ -203,13 +185,13 @@ package final class GatherChannel {
             onClose: { [weak self] error in self?.fail(error?.message ?? "the connection is closed") })
     }
 
-    package var isCongested: Bool { stream.isCongested }
-    package var onDrain: (() -> Void)? {
+    var isCongested: Bool { stream.isCongested }
+    var onDrain: (() -> Void)? {
         get { stream.onDrain }
         set { if !isClosed { stream.onDrain = newValue } }
     }
 
-    package func send(_ message: GatherMessage) {
+    func send(_ message: GatherMessage) {
         guard !isClosed else { return }
         let bytes: [UInt8] = message.encoded
         guard batchesWrites, unwritten.count + bytes.count < GatherChannel.batchBytes else {
@@ -242,28 +224,14 @@ package final class GatherChannel {
         }
     }
 
-    package func pause() {
-        guard !isPaused, !isClosed else { return }
-        isPaused = true
-        stream.pauseReading()
-    }
-
-    package func resume() {
-        guard isPaused, !isClosed else { return }
-        isPaused = false
-        lastHeard = loop.now
-        stream.resumeReading()
-    }
-
-    /// The time since the last bytes from the peer. Zero while reading is paused.
-    package var silence: TimeSpan { isPaused ? .zero : loop.now - lastHeard }
+    /// The time since the last bytes from the peer.
+    var silence: TimeSpan { loop.now - lastHeard }
 
     private func received(_ bytes: ArraySlice<UInt8>) {
         lastHeard = loop.now
         decoder.feed(bytes)
         do throws(WireError) {
             while !isClosed, let frame = try decoder.next() {
-                peerIsCurrent = frame.channel >= GatherLimits.revision
                 onMessage?(try GatherMessage(frame))
             }
         } catch {
@@ -271,14 +239,14 @@ package final class GatherChannel {
         }
     }
 
-    package func fail(_ why: String) {
+    func fail(_ why: String) {
         guard !isClosed else { return }
         let report = onClosed
         close()
         report?(why)
     }
 
-    package func close() {
+    func close() {
         guard !isClosed else { return }
         flush()
         lingering?.close()

@@ -102,7 +102,7 @@ extension ClusterAPI {
         var hasSetQueues: Bool = false
         switch object {
         case .scatterGather(let spec, let template):
-            return try await applyScatterGather(spec, template: template, pods: pods, onWarning)
+            return try await applyScatterGather(spec, template: template, onWarning)
         case .pod:
             return try await client.schedule(.applyPods(pods, owner: nil), key: key) == .unchanged
                 ? .unchanged : .created

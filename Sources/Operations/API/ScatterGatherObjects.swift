@@ -10,17 +10,13 @@ import Scheduling
 import Wire
 
 extension ClusterAPI {
-    /// - Parameter pods: the root and leaf pods that `spec` expands to.
     func applyScatterGather(
-        _ spec: ScatterGatherSpec, template: LeafTemplate?, pods: [PodSpec], _ onWarning: (String) -> Void
+        _ spec: ScatterGatherSpec, template: LeafTemplate?, _ onWarning: (String) -> Void
     )
         async throws(CoterieError) -> ApplyResponse.Outcome
     {
         func warn(_ text: String) { onWarning("ScatterGather \(spec.name): \(text)") }
         spec.commandWarnings.forEach(warn)
-        guard try await scatterSupport().isDurable else {
-            return try await applyLegacyJob(spec, hasTemplate: template != nil, pods: pods)
-        }
         if spec.input == nil, !spec.takesInputFromJob, Sharder.readsInput(spec.sharder) {
             onWarning(
                 "ScatterGather \(spec.name) has no input, so it has nothing to do (add spec.input, or use coterie scatter)"

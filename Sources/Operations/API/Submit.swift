@@ -126,9 +126,6 @@ package struct ScatterSupport {
 
     /// Whether nodes accept a stream for a job's data before the job itself exists.
     package var holdsEarlyStreams: Bool { level >= FeatureLevel.earlyStreams }
-
-    /// Whether the cluster stores jobs' input and results durably. False below feature level 2, as during an upgrade.
-    package var isDurable: Bool { level >= FeatureLevel.replicatedJobs }
 }
 
 extension ClusterAPI {
@@ -163,11 +160,6 @@ extension ClusterAPI {
         for spec: ScatterGatherSpec, template file: ManifestFile?, in support: ScatterSupport,
         seesSubmittersFiles: Bool = true, onWarning: (String) -> Void
     ) async throws -> SubmitRequest {
-        guard support.isDurable else {
-            throw CoterieError(
-                .conflict, "scatter jobs from this client need feature level \(FeatureLevel.replicatedJobs)",
-                hint: "run the newest release on every node; see: coterie status")
-        }
         var request = SubmitRequest(spec, input: .inline)
         request.support = support
         if support.isPool {

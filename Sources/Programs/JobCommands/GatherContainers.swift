@@ -68,7 +68,6 @@ package struct RootCommand: StrictCommand {
     var files: String?
     @Option(help: ArgumentHelp("A sample sheet, instead of --input.", valueName: "file"), completion: .file())
     var rows: String?
-    @Flag(help: "A client feeds the job and takes its result.") var attached = false
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     package init() {}
@@ -77,20 +76,18 @@ package struct RootCommand: StrictCommand {
         guard let gather else { throw CoterieError(.badInput, "root: --gather or --pool is needed") }
         var options = GatherRootOptions(gather: gather)
         var given = try JobOptions(flags: [flags, records])
-        // The check below requires a leaf command, but an older client passes that command only to the leaves, not to
-        // the root. Use a placeholder in that case.
-        given.leaf = leaf ?? "true"
         given.hasRows = rows != nil
+        guard leaf != nil || !given.sharders.isEmpty else { return options }
+        guard let leaf else { throw CoterieError(.badInput, "root: --leaf is needed to submit a job") }
+        given.leaf = leaf
         try given.check()
-        if leaf != nil || !given.sharders.isEmpty {
-            guard !given.sharders.isEmpty else {
-                throw CoterieError(
-                    .badInput, "a sharder is needed", hint: "--lines, --shards, --bytes, --index, --args or --grid")
-            }
-            options.spec = try given.spec(id: gather)
-            options.spec?.sharesSlots = false
+        guard !given.sharders.isEmpty else {
+            throw CoterieError(
+                .badInput, "a sharder is needed", hint: "--lines, --shards, --bytes, --index, --args or --grid")
         }
-        (options.input, options.files, options.attached) = (rows ?? input, files, attached)
+        options.spec = try given.spec(id: gather)
+        options.spec?.sharesSlots = false
+        (options.input, options.files) = (rows ?? input, files)
         return options
     }
 
@@ -136,11 +133,6 @@ package struct LeafCommand: StrictCommand {
             throw CoterieError(.badInput, "leaf: --gather and --root are needed, or --pool")
         }
         var options = GatherLeafOptions(gather: gather, root: root)
-        if let leaf {
-            options.spec = ScatterGatherSpec(
-                name: gather, leaf: leaf, sharder: args ? .arguments : .lines(1), shardTimeout: shardTimeout)
-            options.spec?.okExit = okExit?.codes ?? []
-        }
         options.files = files
         return options
     }

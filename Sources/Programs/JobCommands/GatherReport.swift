@@ -60,10 +60,6 @@ enum GatherReport {
         case .cancelled: return ["gather \(id) was cancelled"] + failures(counts.failures, id: id, details: details)
         case .partial, .failed:
             var texts: [String] = []
-            // A root of an earlier release reports its own failure only in `message`, not in the list of failures.
-            if let message = end.message, !counts.failures.contains(where: { $0.shard == nil }) {
-                texts.append(message)
-            }
             let parts = [
                 (counts.failed, "failed"), (counts.timedOut, "timed out"),
                 (counts.cancelled, "were not run to their end"),

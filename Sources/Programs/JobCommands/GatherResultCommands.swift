@@ -7,7 +7,6 @@ import EventLoop
 import Model
 import ScatterClient
 import ScatterCore
-import ScatterGather
 import ScatterJobs
 import Wire
 
@@ -160,10 +159,7 @@ package struct GatherResult: ParsableCommand {
 
     private func run(_ client: ClusterClient, _ loop: EventLoop) async throws {
         let api = ClusterAPI(client, loop)
-        let isPlain = shard == nil && !partial && !unmerged && output.out == nil
-        guard let handle = isPlain ? try await api.job(id) : try await api.storedJob(id) else {
-            return try await fetchFromRoot(client, loop)
-        }
+        let handle: JobHandle = try await api.storedJob(id)
         defer { handle.close() }
         if failed, let directory = output.out { return try await saveFailedFiles(of: handle, below: directory) }
         if checkpoints, let directory = output.out { return try await saveCheckpoints(of: handle, below: directory) }
@@ -217,22 +213,6 @@ package struct GatherResult: ParsableCommand {
 
     private static func show(folders: [String]) {
         Invocation.show(["folders": .array(folders.map { .string($0) })]) { _ in folders.map { $0 + "\n" }.joined() }
-    }
-
-    /// Fetches the result of an older release's job from its root pod. Such a result exists only while that pod runs.
-    private func fetchFromRoot(_ client: ClusterClient, _ loop: EventLoop) async throws {
-        let gather = try await client.query(.gather(id))
-        // The root of a running job may not have started yet.
-        let hasRoot = try await existingPods(of: gather, client).contains(ScatterPods.rootName(id))
-        guard hasRoot || !GatherText.isOver(gather) else {
-            throw CoterieError(
-                .notFound, "the result of gather \(id) (\(gather.string("state"))) is not kept",
-                hint: "an older release ran it, whose root keeps a result for ten minutes")
-        }
-        var options = GatherClientOptions(id: id)
-        options.fetch = true
-        options.propagate = output.propagate
-        try await LegacyScatterRun.run(options, summary: output.summary, client, loop)
     }
 }
 

@@ -150,7 +150,7 @@ final class JobFollower {
         let details: [Int: GatherReport.Details] = await GatherReport.details(of: handle)
         let leafExit: Int32? = details.sorted { $0.key < $1.key }.lazy.compactMap(\.value.head.facts.exitCode).first
         let end = GatherEnd(
-            state: job.state, progress: progress, resultBytes: progress.bytesOut, leafExit: leafExit,
+            state: job.state, progress: progress, leafExit: leafExit,
             deadlinePassed: job.end.deadlinePassed,
             message: job.state == .failed ? job.end.failure?.error : nil)
         if !job.chain.sources.isEmpty, display.follows {

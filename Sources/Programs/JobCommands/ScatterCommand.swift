@@ -102,7 +102,6 @@ package struct ScatterCommand: ParsableCommand {
         } else if plan.sharder == nil {
             (spec.sharder, begun, hasPaused) = await loop.blocking { plan.chooseSharder(sizing) }
         }
-        guard support.isDurable else { return try await submitLegacyJob(spec, plan, begun, support, client, loop) }
         var request = try await api.request(for: spec, template: templateFile, in: support) {
             writeWarning($0)
         }

@@ -168,8 +168,9 @@ private let frames: [[UInt8]] =
 }
 
 private let gatherFrames = [
-    GatherMessage.clientHello(fetches: false, detaches: true, resultOffset: 9), .ask, .input([1, 2]),
-    .leafHello(name: "leaf", node: "n1"), .ended(AttemptID(4), .exited(1)), .direct(.shard(3, [1, 2])),
+    GatherMessage.durable(epoch: 9), .ask, .shardInput(AttemptID(4), [1, 2]),
+    .leafHello(name: "leaf", node: "n1"), .finished(AttemptID(4), .exited(1), AttemptFacts()),
+    .direct(.shard(3, [1, 2])),
 ].map(\.encoded)
 
 @Sendable private func readGather(_ bytes: [UInt8]) {

@@ -5,35 +5,22 @@ import Testing
 import Wire
 
 @Suite struct GatherMessageTests {
-    private static let progress = GatherProgress(
-        total: 3, successful: 1, failed: 1, timedOut: 1, retried: 2, hedged: 1, milliseconds: 5, bytesIn: 6,
-        bytesOut: 7,
-        failures: [GatherFailure(shard: 1, node: "n", attempts: 4, error: "exit code 1")])
-
     private static let blob = Blob(digest: .absent, size: 70, holders: [NodeID(high: 1, low: 2)])
 
     static let messages: [GatherMessage] = [
-        .clientHello(fetches: true, detaches: false, resultOffset: 9),
-        .file(path: "a/b", executable: true, bytes: [1, 2], isLast: true),
-        .filesEnd, .input([1, 2, 3]), .input([]), .inputEnd, .consumed(77), .done,
-        .clientWelcome(instance: 5, inputTaken: 6, filesTaken: true, inputEnded: false), .inputTaken, .result([9]),
-        .resultEnd(3),
-        .progress(progress), .nodes([GatherNodeShare(node: "n", done: 3, running: 1)]),
-        .final(
-            GatherEnd(
-                state: .failed, progress: progress, resultBytes: 8, leafExit: -1, deadlinePassed: true, message: "why")),
-        .final(GatherEnd(state: .succeeded, progress: GatherProgress(), resultBytes: 0)),
         .leafHello(name: "pod", node: "n"), .ask,
-        .output(AttemptID(3), [4]), .ended(AttemptID(4), .exited(3)), .ended(AttemptID(4), .signalled(9)),
-        .ended(AttemptID(4), .timedOut), .ended(AttemptID(4), .notStarted("x")), .ended(AttemptID(4), .impossible("y")),
-        .ended(AttemptID(4), .cancelled), .alive, .queued(AttemptID(4)), .leafWelcome(job: "j"),
+        .output(AttemptID(3), [4]), .finished(AttemptID(4), .exited(3), AttemptFacts()),
+        .finished(AttemptID(4), .signalled(9), AttemptFacts()),
+        .finished(AttemptID(4), .timedOut, AttemptFacts()), .finished(AttemptID(4), .notStarted("x"), AttemptFacts()),
+        .finished(AttemptID(4), .impossible("y"), AttemptFacts()),
+        .finished(AttemptID(4), .cancelled, AttemptFacts()), .alive, .queued(AttemptID(4)),
         .shard(ShardOrder(attempt: AttemptID(1), shard: 2, total: nil, number: 3, time: .seconds(4), inputBytes: 5)),
         .shard(ShardOrder(attempt: AttemptID(1), shard: 2, total: 9, number: 3, time: nil, inputBytes: 5)),
         .shardInput(AttemptID(6), [7]), .shardInputEnd(AttemptID(8)), .cancel(AttemptID(9), grace: .milliseconds(40)),
         .started(AttemptID(2)), .recall, .returned([AttemptID(3), AttemptID(5)]), .leaving, .redialling,
         .watch(AttemptID(2), crowdLimit: nil), .watch(AttemptID(2), crowdLimit: 8), .proceed(AttemptID(2)),
         .jobUpdated, .checkpointStored(AttemptID(2)),
-        .ended(AttemptID(2), .crowdedOut(crowdLimit: 4)),
+        .finished(AttemptID(2), .crowdedOut(crowdLimit: 4), AttemptFacts()),
         .onNode(blob.holders[0]),
         .stop, .inputWanted(AttemptID(1), shard: 2), .storedOutput(AttemptID(3), [blob, blob]),
         .storedInput(AttemptID(4), [BlobPart(blob, offset: 5, count: 6)]),
@@ -53,7 +40,7 @@ import Wire
         var frame = try #require(try decoder.next())
         switch message {
         // What is left is a shorter piece of bytes.
-        case .file, .input, .result, .output, .shardInput: return
+        case .output, .shardInput: return
         default: break
         }
         guard frame.payload.popLast() != nil else { return }

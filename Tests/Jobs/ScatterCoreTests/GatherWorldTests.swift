@@ -8,7 +8,6 @@ import Testing
 private final class World {
     final class Leaf {
         let id: LeafID
-        let isCurrent: Bool
         var machine: LeafMachine
         var inbox: [(at: MonotonicTime, message: GatherMessage)] = []
         var orders: [LeafTaskID: ShardOrder] = [:]
@@ -17,8 +16,8 @@ private final class World {
         var wakeAt: MonotonicTime?
         var asks = 0
 
-        init(_ id: LeafID, isCurrent: Bool) {
-            (self.id, self.isCurrent) = (id, isCurrent)
+        init(_ id: LeafID) {
+            self.id = id
             machine = LeafMachine(
                 LeafSettings(
                     pod: "p\(id.number)", node: "n\(id.number % 3)", rootSilence: .seconds(10),
@@ -45,15 +44,13 @@ private final class World {
     var given = 0
     var trace: [UInt64] = []
     let faults: Double
-    /// Without this, the leaves are of an earlier release; otherwise every fifth is.
-    let sendsAhead: Bool
     var starts: [Int: Int] = [:]
     var returned = 0
     /// For how long a shard has waited behind another while a leaf was idle: at present, and at most.
     var (waste, longestWaste) = (TimeSpan.zero, TimeSpan.zero)
 
     init(
-        seed: UInt64, shards: Int, leaves count: Int, faults: Double, sendsAhead: Bool = false,
+        seed: UInt64, shards: Int, leaves count: Int, faults: Double,
         _ change: (inout ScatterGatherSpec) -> Void = { _ in }
     ) {
         generator = SeededGenerator(seed: seed)
@@ -62,7 +59,7 @@ private final class World {
             change(&$0)
         }
         root = RootMachine(job)
-        (self.faults, self.sendsAhead) = (faults, sendsAhead)
+        self.faults = faults
         for _ in 0..<count { addLeaf() }
         root.woke(now: now)
         carryOut()
@@ -70,7 +67,7 @@ private final class World {
 
     func addLeaf() {
         let id = root.connected()
-        let leaf = Leaf(id, isCurrent: sendsAhead && id.number % 5 != 0)
+        let leaf = Leaf(id)
         leaves.append(leaf)
         leaf.machine.connected(through: nil)
         carryOut(leaf)
@@ -88,9 +85,9 @@ private final class World {
             case .send(let message): received(message, from: leaf)
             case .readJob: leaf.machine.jobRead(job)
             case .setUp: leaf.machine.didSetUp(job)
-            case .create(let task, let order, _): leaf.orders[task] = order
+            case .create(let task, let order): leaf.orders[task] = order
             case .run(let task): start(task, at: leaf)
-            case .sendPiece(let task, _):
+            case .sendPiece(let task):
                 if let attempt = leaf.orders[task]?.attempt { received(.output(attempt, [1, 2, 3]), from: leaf) }
                 leaf.machine.bodySent(task, leaf.outcomes[task] ?? .cancelled, AttemptFacts(output: 3))
             case .drop(let task, _):
@@ -125,14 +122,12 @@ private final class World {
     func received(_ message: GatherMessage, from leaf: Leaf) {
         switch message {
         case .ask: leaf.asks += 1
-        case .started, .leaving: #expect(leaf.isCurrent, "an older root does not know the message")
         case .returned(let attempts):
-            #expect(leaf.isCurrent, "an older root does not know the message")
             returned += attempts.count
             leaf.asks = 0
         default: break
         }
-        root.received(message, from: leaf.id, isCurrent: leaf.isCurrent, now: now)
+        root.received(message, from: leaf.id, now: now)
         carryOut()
     }
 
@@ -166,7 +161,6 @@ private final class World {
             #expect(finished == nil, "nothing follows the end")
             #expect(leaf?.asks ?? -1 >= 0, "a leaf gets what it asked for, no more")
         }
-        if message == .recall { #expect(leaf?.isCurrent == true, "an older leaf does not know the message") }
         send(message, to: id)
     }
 
@@ -218,7 +212,7 @@ private final class World {
             return true
         }
         while let first = leaf.inbox.first, first.at <= now {
-            leaf.machine.received(leaf.inbox.removeFirst().message, isCurrent: leaf.isCurrent, now: now)
+            leaf.machine.received(leaf.inbox.removeFirst().message, now: now)
         }
         if let wakeAt = leaf.wakeAt, wakeAt <= now {
             leaf.wakeAt = nil
@@ -242,7 +236,7 @@ private final class World {
         let shards = Int.random(in: 0...200, using: &generator)
         let leaves = Int.random(in: 1...12, using: &generator)
         let faults = seed % 3 == 0 ? 0 : 0.1
-        let world = World(seed: seed, shards: shards, leaves: leaves, faults: faults, sendsAhead: seed >= 30) {
+        let world = World(seed: seed, shards: shards, leaves: leaves, faults: faults) {
             if seed % 4 == 1 { $0.hedge = .after(.milliseconds(30)) }
             if seed % 4 == 2 { $0.shardTimeout = .milliseconds(500) }
         }
@@ -260,7 +254,7 @@ private final class World {
     @Test func shardsThatAreTakenBackRunOnceAndNeverWaitBehindASlowOne() {
         var returned = 0
         for seed in 0..<12 as Range<UInt64> {
-            let world = World(seed: seed, shards: 100, leaves: 2 + Int(seed % 9), faults: 0, sendsAhead: true) {
+            let world = World(seed: seed, shards: 100, leaves: 2 + Int(seed % 9), faults: 0) {
                 $0.hedge = .off
             }
             world.run()
@@ -273,8 +267,8 @@ private final class World {
     }
 
     @Test func equalSeedsGiveEqualTraces() {
-        let first = World(seed: 7, shards: 100, leaves: 8, faults: 0.1, sendsAhead: true)
-        let second = World(seed: 7, shards: 100, leaves: 8, faults: 0.1, sendsAhead: true)
+        let first = World(seed: 7, shards: 100, leaves: 8, faults: 0.1)
+        let second = World(seed: 7, shards: 100, leaves: 8, faults: 0.1)
         first.run()
         second.run()
         #expect(first.trace == second.trace)

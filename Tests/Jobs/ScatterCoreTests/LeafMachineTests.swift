@@ -11,17 +11,15 @@ private final class Leaf {
     var job = ScatterJob(id: "j", spec: ScatterGatherSpec(name: "j", leaf: "true", sharder: .arguments))
     var now = MonotonicTime.zero + .seconds(1)
     var lastHeard = MonotonicTime.zero
-    var isCurrent = true
     var isCongested = false
     var running: [LeafTaskID] = []
     var tasks: [Int: LeafTaskID] = [:]
     private var outcomes: [LeafTaskID: AttemptOutcome] = [:]
 
     /// A leaf that has asked its first root for a shard.
-    static func ready(sharesSlots: Bool = false, isCurrent: Bool = true) -> Leaf {
+    static func ready(sharesSlots: Bool = false) -> Leaf {
         let leaf = Leaf()
         leaf.job.spec.sharesSlots = sharesSlots
-        leaf.isCurrent = isCurrent
         #expect(leaf.connect(epoch: 1).first == "setUp")
         if sharesSlots { leaf.slots(.connected) }
         #expect(leaf.change { $0.didSetUp(leaf.job) } == (sharesSlots ? ["ready", "ask"] : ["ask"]))
@@ -60,8 +58,8 @@ private final class Leaf {
         switch effect {
         case .advance: machine.advance(conditions, now: now)
         case .awaitEndOfTurn: machine.turnEnded()
-        case .create(let task, let order, _): tasks[order.shard] = task
-        case .sendPiece(let task, _): machine.bodySent(task, outcomes[task] ?? .cancelled, AttemptFacts())
+        case .create(let task, let order): tasks[order.shard] = task
+        case .sendPiece(let task): machine.bodySent(task, outcomes[task] ?? .cancelled, AttemptFacts())
         case .flush, .linger, .wake, .adopt: break
         case .run(let task):
             running.append(task)
@@ -81,7 +79,6 @@ private final class Leaf {
         switch message {
         case .started(let attempt): "started \(attempt.number)"
         case .finished(let attempt, _, _): "finished \(attempt.number)"
-        case .ended(let attempt, _): "ended \(attempt.number)"
         case .queued(let attempt): "queued \(attempt.number)"
         case .offer(let attempt, _, _): "offer \(attempt.number)"
         case .inputWanted(let attempt, _): "inputWanted \(attempt.number)"
@@ -95,7 +92,7 @@ private final class Leaf {
 
     func receive(_ messages: [GatherMessage]) -> [String] {
         lastHeard = now
-        return change { for message in messages { $0.received(message, isCurrent: isCurrent, now: now) } }
+        return change { for message in messages { $0.received(message, now: now) } }
     }
 
     /// Returns what follows from the job's record.
@@ -185,16 +182,12 @@ private final class Leaf {
         #expect(leaf.end() == ["finished 1", "ask", "ask", "started 2", "run 2"])
     }
 
-    @Test func anOlderRootHearsOnlyWhatItKnows() {
-        let leaf = Leaf.ready(isCurrent: false)
-        #expect(leaf.give(0) == ["run 0"])
-        #expect(leaf.end() == ["finished 0", "ask"])
-        #expect(leaf.change { $0.stop(code: 143) } == ["exit(143)"])
+    @Test func aLeafThatStopsSaysSo() {
         #expect(Leaf.ready().change { $0.stop(code: 143) } == ["leaving", "exit(143)"])
     }
 
     @Test func resultsThatAreNotSentOrNotCommittedStopTheAsking() {
-        let leaf = Leaf.ready(isCurrent: false)
+        let leaf = Leaf.ready()
         leaf.give(0)
         leaf.isCongested = true
         #expect(leaf.end().isEmpty)
@@ -399,16 +392,5 @@ private final class Leaf {
         if isStopping { leaf.change { $0.stop(code: 143) } }
         leaf.wait(4_000)
         #expect(leaf.beat() == ["leaving", "exit(75)"])
-    }
-
-    @Test func aJobThatIsNotReplicatedKeepsNothing() {
-        let leaf = Leaf()
-        leaf.change { $0.connected(through: nil) }
-        #expect(leaf.receive(.leafWelcome(job: "j"), .filesEnd) == ["furnish"])
-        #expect(leaf.change { $0.didFurnish() } == ["ask"])
-        leaf.give(0)
-        #expect(leaf.end(bytes: 2_000) == ["ended 0", "drop 0", "ask"])
-        leaf.give(1)
-        #expect(leaf.change { $0.disconnected() } == ["drop 1"])
     }
 }

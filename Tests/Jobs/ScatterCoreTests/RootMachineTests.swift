@@ -30,7 +30,7 @@ extension RootMachine {
     /// A root whose epoch was confirmed at time zero.
     init(_ job: ScatterJob, isPlacedByLeader: Bool = false) {
         let settings = RootSettings(
-            node: "r", isReplicated: true, isPlacedByLeader: isPlacedByLeader, leafSilence: .seconds(6),
+            node: "r", isPlacedByLeader: isPlacedByLeader, leafSilence: .seconds(6),
             resultLimit: (1 << 30, 4), largeShardBytes: 100)
         self.init(settings, job: job, epoch: job.epoch, elapsed: .zero, now: .zero)
         confirmed(epoch: job.epoch, at: .zero)
@@ -66,7 +66,7 @@ final class RootBench {
 
     func say(_ messages: GatherMessage..., from sender: LeafID? = nil) {
         for message in messages {
-            change { $0.received(message, from: sender ?? leaf, isCurrent: true, now: $1) }
+            change { $0.received(message, from: sender ?? leaf, now: $1) }
         }
     }
 

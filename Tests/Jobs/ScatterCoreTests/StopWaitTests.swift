@@ -27,7 +27,7 @@ import Testing
         bench.say(.ask)
         let attempt: AttemptID = try #require(bench.orders.first).attempt
         bench.say(.started(attempt))
-        bench.change { $0.fail("cancelled", cancels: true, now: $1) }
+        bench.change { $0.fail("failed", now: $1) }
         #expect(bench.sent.contains(.cancel(attempt, grace: .seconds(20))))
     }
 

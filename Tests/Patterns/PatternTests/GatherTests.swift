@@ -334,23 +334,6 @@ import Wire
 }
 
 @Suite struct GatherFileTests {
-    @Test func aLongSpoolGivesBackWhatIsForgotten() throws {
-        let directory = TestDirectory()
-        let spool = SegmentedSpool(in: directory.path, segmentBytes: 10)
-        try spool.append(Array(0..<25))
-        try spool.append(Array(25..<28))
-        #expect(spool.count == 28)
-        #expect(try spool.read(at: 8, limit: 100) == [8, 9])
-        #expect(try spool.read(at: 10, limit: 100) == Array(10..<20))
-        #expect(try spool.read(at: 28, limit: 1) == [])
-        spool.forget(0, 4)
-        spool.forget(6, 12)
-        #expect(try spool.read(at: 4, limit: 1) == [4])
-        spool.forget(4, 6)
-        #expect(throws: CoterieError.self) { try spool.read(at: 4, limit: 1) }
-        #expect(try spool.read(at: 12, limit: 1) == [12])
-    }
-
     @Test func aResultMovesToDiskWhenItGrows() throws {
         let directory = TestDirectory()
         let buffer = ResultBuffer(directory: directory.path)

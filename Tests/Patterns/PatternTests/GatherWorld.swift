@@ -10,7 +10,6 @@ import Scheduling
 import Testing
 import Wire
 
-@testable import JobCommands
 @testable import ScatterGather
 
 /// An end of a socket pair, as a stream of the cluster.
@@ -27,8 +26,6 @@ final class PairStream: GatherStream {
 
     var isCongested: Bool { stream.isCongested }
     func write(_ bytes: [UInt8]) { stream.write(bytes) }
-    func pauseReading() { stream.pauseReading() }
-    func resumeReading() { stream.resumeReading() }
 
     func start(
         onBytes: @escaping (ArraySlice<UInt8>) -> Void, onEnd: @escaping () -> Void,
@@ -47,29 +44,16 @@ final class GatherCluster {
     let loop: EventLoop
     /// The listeners by `POD/SERVICE`.
     fileprivate var listeners: [String: (any GatherStream) -> Void] = [:]
-    /// The record and the data of a replicated job. Without it, the cluster is below feature level 2, and the job's
-    /// record consists of the following properties.
-    var backend: LocalBackend?
-    var state = GatherState.running
-    var progress = GatherProgress()
-    var created: [PodSpec] = []
-    var updates = 0
-    var finishes = 0
+    let backend = LocalBackend()
     /// What the root has told its node of attempts.
     var attempts = ""
-    var exists = true
-    /// Reasons why the job waits for a node, as the cluster's document lists them.
-    var waiting: [String] = []
-    var options: [String: String] = [:]
-    /// All connections, so that a test can cut one.
-    private var pairs: [(service: String, ByteStream, ByteStream)] = []
 
     init(_ loop: EventLoop) { self.loop = loop }
 
-    /// The record of the replicated job; nil before it is created.
+    /// The record of the job; nil before it is created.
     var job: ScatterJob? {
         var job = ScatterJob.absent
-        guard let update = try? backend?.update(segments: 0, batches: 0) else { return nil }
+        guard let update = try? backend.update(segments: 0, batches: 0) else { return nil }
         update.apply(to: &job)
         return job
     }
@@ -83,18 +67,8 @@ final class GatherCluster {
             let near = try? ByteStream.adopt(loop: loop, descriptor: descriptors[0]),
             let far = try? ByteStream.adopt(loop: loop, descriptor: descriptors[1])
         else { return nil }
-        pairs.append((service, near, far))
         listener(PairStream(far))
         return PairStream(near)
-    }
-
-    /// Cuts all connections to a service, as a broken network does.
-    func cut(_ service: String) {
-        for pair in pairs where pair.service == service {
-            pair.1.shutdown()
-            pair.2.shutdown()
-        }
-        pairs.removeAll { $0.service == service }
     }
 
     private final class Transport: GatherTransport {
@@ -131,24 +105,6 @@ final class GatherCluster {
             soon { then(nil) }
         }
 
-        func command(_ command: SchedulingCommand, then: @escaping (Result<SchedulingResult, CoterieError>) -> Void) {
-            let cluster = self.cluster
-            switch command {
-            case .createGather(_, let pods): cluster.created = pods
-            case .updateGather(_, let progress):
-                cluster.updates += 1
-                if !cluster.state.isTerminal { cluster.progress = progress }
-            case .finishGather(_, let state, let progress):
-                cluster.finishes += 1
-                if !cluster.state.isTerminal { (cluster.state, cluster.progress) = (state, progress) }
-            case .cancelGather:
-                cluster.state = .cancelled
-                cluster.progress.cancelRest()
-            default: Issue.record("\(command)")
-            }
-            soon { then(.success(.done)) }
-        }
-
         func record(_ lines: String, gather: String, then: @escaping (CoterieError?) -> Void) {
             cluster.attempts += lines
             soon { then(nil) }
@@ -162,16 +118,11 @@ final class GatherCluster {
             let cluster = self.cluster
             soon {
                 if let job = cluster.job { return then(.success(job.document(pods: [], SchedulingMachine(), now: 0))) }
-                guard cluster.exists, cluster.backend == nil,
-                    case .object(var members) = cluster.progress.document(id: id, state: cluster.state)
-                else { return then(.failure(CoterieError(.notFound, "there is no gather \(id)"))) }
-                members.append(.init("options", .object(cluster.options.map { .init($0.key, .string($0.value)) })))
-                members.append(.init("waiting", .array(cluster.waiting.map { .string($0) })))
-                then(.success(.object(members)))
+                then(.failure(CoterieError(.notFound, "there is no gather \(id)")))
             }
         }
 
-        func backend(for id: String) -> any ScatterBackend { cluster.backend ?? LocalBackend(scratch: "/nonexistent") }
+        func backend(for id: String) -> any ScatterBackend { cluster.backend }
 
         func close() { for name in mine { cluster.listeners[name] = nil } }
     }
@@ -188,10 +139,10 @@ class GatherPods {
     private(set) var rootExit: Int32?
     private var lastOptions: GatherRootOptions?
 
-    init(_ test: TestLoop, in directory: TestDirectory) {
+    init(_ test: TestLoop, _ cluster: GatherCluster, in directory: TestDirectory) {
         self.test = test
         self.directory = directory
-        cluster = GatherCluster(test.loop)
+        self.cluster = cluster
     }
 
     func rootOptions(spec: ScatterGatherSpec?) -> GatherRootOptions {
@@ -217,11 +168,9 @@ class GatherPods {
         try startRoot(options: try #require(lastOptions))
     }
 
-    /// - Parameter command: only for a job that is not replicated, whose leaves get it on their command line.
-    func startLeaves(_ count: Int, _ command: String? = nil) throws {
+    func startLeaves(_ count: Int) throws {
         for _ in 0..<count {
             var options = GatherLeafOptions(gather: "g", root: "gather-g-root")
-            options.spec = command.map { ScatterGatherSpec(name: "g", leaf: $0, sharder: .lines(1)) }
             options.scratch = directory.path
             options.name = "leaf-\(leaves.count)"
             options.node = "node-\(leaves.count)"
@@ -237,70 +186,5 @@ class GatherPods {
         root?.stop {}
         for leaf in leaves { leaf.stop {} }
         test.run(for: .milliseconds(20))
-    }
-}
-
-/// A job that is not replicated, with a client of release 0.1.0 whose output is kept.
-final class LegacyGather: GatherPods {
-    var client: GatherClientRun?
-    private(set) var code: Int32?
-    private(set) var state: GatherState?
-    private(set) var progress = GatherProgress()
-    private var output: Int32 = -1
-
-    init() throws { super.init(try TestLoop(), in: TestDirectory()) }
-
-    deinit { if output >= 0 { close(output) } }
-
-    /// Starts a root that a client feeds.
-    func startRoot(
-        _ sharder: ScatterGatherSpec.Sharder, _ change: (inout GatherRootOptions) -> Void = { _ in }
-    ) throws {
-        var options = rootOptions(spec: ScatterGatherSpec(name: "g", leaf: "true", sharder: sharder))
-        options.attached = true
-        change(&options)
-        try startRoot(options: options)
-    }
-
-    func startClient(input: String? = nil, _ change: (inout GatherClientOptions) -> Void = { _ in }) throws {
-        var options = GatherClientOptions(id: "g")
-        options.scratch = directory.path
-        if let input {
-            directory.append("input", input)
-            options.input = .path(directory.path + "/input")
-        }
-        let name = "output-\(directory.names().count)"
-        output = open("\(directory.path)/\(name)", O_RDWR | O_CREAT | O_CLOEXEC, 0o600)
-        options.output = output
-        change(&options)
-        let client = GatherClientRun(
-            loop: test.loop, options: options, transport: cluster.transport(), report: test.report)
-        client.onFinished = { [weak self] code, progress, state in
-            self?.code = code
-            self?.progress = progress
-            self?.state = state
-        }
-        (code, state) = (nil, nil)
-        try client.start()
-        self.client = client
-    }
-
-    /// Runs until the client has ended.
-    func finish(within limit: TimeSpan = .seconds(20)) {
-        let ended = test.run(within: limit) { [self] in code != nil }
-        #expect(ended, "the client did not end: \(test.said.joined(separator: " | "))")
-    }
-
-    override func tearDown() {
-        client?.cancel()
-        super.tearDown()
-    }
-
-    var result: String {
-        var info = stat()
-        fstat(output, &info)
-        var bytes = [UInt8](repeating: 0, count: Int(info.st_size))
-        let count = bytes.withUnsafeMutableBytes { pread(output, $0.baseAddress, $0.count, 0) }
-        return String(decoding: bytes.prefix(max(count, 0)), as: UTF8.self)
     }
 }

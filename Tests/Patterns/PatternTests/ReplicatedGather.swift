@@ -27,10 +27,9 @@ final class ReplicatedGather: GatherPods {
     init() throws {
         let test = try TestLoop()
         let directory = TestDirectory()
-        let backend = LocalBackend(scratch: directory.path)
-        client = JobHandle(loop: test.loop, id: "g", backend: backend, timeout: nil)
-        super.init(test, in: directory)
-        cluster.backend = backend
+        let cluster = GatherCluster(test.loop)
+        client = JobHandle(loop: test.loop, id: "g", backend: cluster.backend, timeout: nil)
+        super.init(test, cluster, in: directory)
     }
 
     /// Creates the job, and starts its root. `files` is a directory to ship.
@@ -75,7 +74,7 @@ final class ReplicatedGather: GatherPods {
         let progress = job.progress(now: client.logTime)
         let details = await GatherReport.details(of: client)
         let end = GatherEnd(
-            state: job.state, progress: progress, resultBytes: progress.bytesOut,
+            state: job.state, progress: progress,
             leafExit: details.min { $0.key < $1.key }?.value.head.facts.exitCode,
             deadlinePassed: job.end.deadlinePassed, message: job.end.failure?.error)
         report = GatherReport.end(end, id: job.id, details: details)

@@ -173,27 +173,29 @@ struct ContainerOptionTests {
         let root = try parse(
             "root", "--gather", "g1", "--leaf", "- wc -l", "--merge", "sort", "--merge-files", "--bytes", "1MiB",
             "--parallel", "4", "--shard-timeout", "10s", "--deadline", "5m", "--retries", "2", "--hedge", "250ms",
-            "--min-success", "0.95", "--input", "/var/coterie/input/input", "--attached", as: RootCommand.self
+            "--min-success", "0.95", "--input", "/var/coterie/input/input", as: RootCommand.self
         ).options()
         let spec = try #require(root.spec)
         #expect(root.gather == "g1" && spec.merge == "sort" && spec.mergeFiles && spec.sharder == .bytes(1 << 20))
         #expect(spec.shardTimeout == .seconds(10) && spec.deadline == .seconds(300) && spec.retries == 2)
         #expect(spec.hedge == .after(.milliseconds(250)) && spec.minSuccess == 0.95)
-        #expect(root.input == "/var/coterie/input/input" && root.attached)
+        #expect(root.input == "/var/coterie/input/input")
         let leaf = try parse(
             "leaf", "--gather", "g1", "--root", "gather-g1-root", "--leaf", "-x", "--args", "--shard-timeout", "1s",
             "--files", "/f", as: LeafCommand.self
         ).options()
-        #expect(
-            leaf.root == "gather-g1-root" && leaf.spec?.leaf == "-x" && leaf.spec?.sharder == .arguments
-                && leaf.files == "/f")
+        #expect(leaf.root == "gather-g1-root" && leaf.files == "/f")
     }
 
     @Test func whatDoesNotGoTogetherIsRefused() {
         #expect(refusal("root", "--gather", "g", "--leaf", "x").contains("sharder"))
-        #expect(refusal("root", "--gather", "g", "--lines", "1", "--args").contains("only one"))
-        #expect(refusal("root", "--gather", "g", "--lines", "1", "--merge", "x", "--unordered").contains("--unordered"))
-        #expect(refusal("root", "--gather", "g", "--lines", "1", "--merge-files").contains("--merge-files"))
+        #expect(refusal("root", "--gather", "g", "--leaf", "x", "--lines", "1", "--args").contains("only one"))
+        #expect(
+            refusal("root", "--gather", "g", "--leaf", "x", "--lines", "1", "--merge", "x", "--unordered").contains(
+                "--unordered"))
+        #expect(
+            refusal("root", "--gather", "g", "--leaf", "x", "--lines", "1", "--merge-files").contains("--merge-files"))
+        #expect(refusal("root", "--gather", "g", "--lines", "1").contains("--leaf"))
         #expect(refusal("leaf", "--gather", "g").contains("--root"))
     }
 }

@@ -217,7 +217,7 @@ final class CommandRunner: ShardRunner {
             switch end.outcome {
             case .exited(0): true
             case .notStored, .cancelled: false
-            default: task.keepsFailure && task.mayBeLastAttempt(end.outcome, in: spec)
+            default: task.mayBeLastAttempt(end.outcome, in: spec)
             }
         guard wantsFiles, !task.isDropped, workspace.hasOutput else { return finish(task, after: end) }
         loop.spawn { [self] in
@@ -228,7 +228,7 @@ final class CommandRunner: ShardRunner {
 
     private func finish(_ task: ShardTask, after end: CommandProcess.End) {
         guard end.outcome == .exited(0) else {
-            return finish(task, ShardTask.Result(failed: end, keepsAll: task.keepsFailure, scratch: options.scratch))
+            return finish(task, ShardTask.Result(failed: end, scratch: options.scratch))
         }
         var result = ShardTask.Result(end.outcome)
         result.facts = end.facts

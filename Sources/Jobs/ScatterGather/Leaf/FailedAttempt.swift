@@ -16,13 +16,11 @@ extension ShardTask.Result {
     static let failedFilesLimit: UInt64 = 1 << 30
 
     /// The result of a command that failed.
-    /// - Parameter keepsAll: whether the result includes the output and the files, or only the standard error.
-    init(failed end: CommandProcess.End, keepsAll: Bool, scratch: String) {
+    init(failed end: CommandProcess.End, scratch: String) {
         self.init(end.outcome)
         (facts, timing, standardError) = (end.facts, end.timing, end.standardError)
         facts.outputBytes = 0
         facts.fileBytes = 0
-        guard keepsAll else { return }
         let ending: [UInt8] = end.output.last(AttemptFacts.errorLimit)
         guard !ending.isEmpty || end.files != nil else { return }
         facts.fileBytes = Int(end.files?.count ?? 0)

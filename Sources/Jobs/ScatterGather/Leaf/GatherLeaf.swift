@@ -19,12 +19,11 @@ public final class GatherLeaf: SuppliedContainer {
     private var workspace: Workspace?
     private var runner: (any ShardRunner)?
     private var slot: SlotHolder?
-    /// Access to the job's record and data in the cluster. Nil until a root has announced that the job is replicated,
-    /// which means that the cluster stores it.
+    /// Access to the job's record and data in the cluster. Nil until a root has welcomed the leaf.
     private var handle: JobHandle?
     private var job = ScatterJob.absent
     /// What an update may change, from the newest record that was read.
-    private var updatable: (revision: Int, limit: TimeSpan?, retries: Int)
+    private var updatable: (revision: Int, limit: TimeSpan?, retries: Int) = (0, nil, ScatterGatherSpec.defaultRetries)
     private var tasks: [LeafTaskID: ShardTask] = [:]
     private let alarm: LoopTimer
     private let beat: LoopTimer
@@ -51,7 +50,6 @@ public final class GatherLeaf: SuppliedContainer {
                 storedResultBytes: ResultBuffer.memoryLimit + 1...ResultWriter.resultLimit))
         disk = FullDisk(
             directory: options.scratch, node: options.node, job: options.gather, transport: transport, loop: loop)
-        updatable = (0, options.spec?.shardTimeout, ScatterGatherSpec.defaultRetries)
         alarm = LoopTimer(loop: loop)
         beat = LoopTimer(loop: loop)
     }
@@ -119,25 +117,19 @@ public final class GatherLeaf: SuppliedContainer {
             transport.leaf(options.name, of: options.gather) { [weak self, loop] answer in
                 self?.change { $0.leasesRead((try? answer.get()).flatMap(LeafLeases.init(inJob:)), now: loop.now) }
             }
-        case .addFile(let path, let isExecutable, let bytes, let isLast):
-            do { try workspace?.add(path, isExecutable: isExecutable, bytes, isLast: isLast) } catch {
-                channel?.fail(error.message)
-            }
-        case .furnish: do { try furnish() } catch { channel?.fail(error.message) }
         case .dialSlots:
             slot = SlotHolder(loop: loop, transport: transport) { [weak self, loop] event in
                 self?.change { $0.slots(event, now: loop.now) }
             }
         case .slot(let request): slot?.send(request)
-        case .create(let id, let order, let keepsFailure):
-            tasks[id] = ShardTask(id, order, keepsFailure: keepsFailure, scratch: options.scratch, now: loop.now)
+        case .create(let id, let order):
+            tasks[id] = ShardTask(id, order, scratch: options.scratch, now: loop.now)
         case .appendInput(let id, let bytes): if let task = tasks[id] { append(bytes, to: task) }
         case .fetchInput(let id, let parts): if let task = tasks[id] { fetch(parts, for: task) }
         case .run(let id): if let task = tasks[id] { run(task) }
         case .interrupt(let id): tasks[id]?.isInterrupted = true
         case .storeResult(let id, let epoch): if let task = tasks[id] { storeResult(of: task, epoch: epoch) }
-        case .sendPiece(let id, let isReplicated):
-            if let task = tasks[id] { sendPiece(of: task, forOlderRoot: !isReplicated) }
+        case .sendPiece(let id): if let task = tasks[id] { sendPiece(of: task) }
         case .adopt(let id, let attempt):
             tasks[id]?.attempt = attempt
             tasks[id]?.sent = 0
@@ -187,31 +179,19 @@ public final class GatherLeaf: SuppliedContainer {
     }
 
     private func received(_ message: GatherMessage) {
-        machine.received(message, isCurrent: channel?.peerIsCurrent == true, now: loop.now)
+        machine.received(message, now: loop.now)
         carryOut()
     }
 
     private func lost(_ why: String) {
         channel = nil
-        if machine.peer != nil { outage.end() }
+        if machine.isWelcomed { outage.end() }
         if !machine.isEnding { report("leaf: the connection to \(options.root) is lost: \(why)") }
         change { $0.disconnected() }
         isDisconnected.signal()
     }
 
     // MARK: - Getting ready
-
-    private func furnish() throws(CoterieError) {
-        guard let workspace, let spec = options.spec else {
-            throw CoterieError(.badInput, "this job is not replicated, so --leaf is needed")
-        }
-        for file in try options.files.map({ path throws(CoterieError) in try mountedFiles(below: path) }) ?? [] {
-            try workspace.add(file)
-        }
-        try workspace.furnish()
-        use(CommandRunner(loop: loop, spec: spec, stopWait: StopWait.usual, options: options, workspace: workspace))
-        machine.didFurnish()
-    }
 
     /// Runs one asynchronous step of preparing the leaf for its job, and reports an error in the step to the machine.
     private func prepare(_ step: @escaping (JobHandle) async throws(CoterieError) -> Void) {
@@ -372,7 +352,7 @@ public final class GatherLeaf: SuppliedContainer {
         }
     }
 
-    private func sendPiece(of task: ShardTask, forOlderRoot: Bool) {
+    private func sendPiece(of task: ShardTask) {
         guard var result = task.result else { preconditionFailure("only a task that has ended is in the outbox") }
         for start in stride(from: 0, to: task.storedOutput.count, by: GatherLimits.blobCount) {
             let blobs: [Blob] = Array(task.storedOutput[start...].prefix(GatherLimits.blobCount))
@@ -380,7 +360,7 @@ public final class GatherLeaf: SuppliedContainer {
         }
         do throws(CoterieError) {
             if task.storedOutput.isEmpty {
-                let (bytes, isLast) = try result.read(at: task.sent, forOlderRoot: forOlderRoot)
+                let (bytes, isLast) = try result.read(at: task.sent)
                 task.sent += bytes.count
                 if !bytes.isEmpty { channel?.send(.output(task.attempt, bytes)) }
                 guard isLast else { return }

@@ -26,19 +26,15 @@ final class ShardTask {
             facts.errorBytes = standardError.count
         }
 
-        /// The next piece of the result's body, which consists of standard error, output and files. With
-        /// `forOlderRoot`, the body is only the output, or for a failure the end of the standard error.
-        func read(at offset: Int, forOlderRoot: Bool) throws(CoterieError) -> (bytes: [UInt8], isLast: Bool) {
-            let said: ArraySlice<UInt8> =
-                !forOlderRoot
-                ? standardError[...] : outcome.hasReason ? standardError.suffix(GatherFailure.standardErrorBytes) : []
-            let outputEnd: Int = said.count + Int(output?.count ?? 0)
-            let end: Int = outputEnd + (forOlderRoot ? 0 : Int(files?.count ?? 0))
+        /// The next piece of the result's body, which consists of standard error, output and files.
+        func read(at offset: Int) throws(CoterieError) -> (bytes: [UInt8], isLast: Bool) {
+            let outputEnd: Int = standardError.count + Int(output?.count ?? 0)
+            let end: Int = outputEnd + Int(files?.count ?? 0)
             var bytes: [UInt8] = []
-            if offset < said.count {
-                bytes = Array(said.dropFirst(offset).prefix(GatherLimits.chunkBytes))
+            if offset < standardError.count {
+                bytes = Array(standardError.dropFirst(offset).prefix(GatherLimits.chunkBytes))
             } else if offset < outputEnd, let output {
-                bytes = try output.read(at: UInt64(offset - said.count), limit: GatherLimits.chunkBytes)
+                bytes = try output.read(at: UInt64(offset - standardError.count), limit: GatherLimits.chunkBytes)
             } else if offset < end, let files {
                 bytes = try files.read(at: UInt64(offset - outputEnd), limit: GatherLimits.chunkBytes)
             }
@@ -79,12 +75,9 @@ final class ShardTask {
     var isDropped = false
     /// Whether a user has cancelled the shard, which is then treated as if its timeout had expired.
     var isInterrupted = false
-    /// The root stores the output and the files of a failed attempt.
-    let keepsFailure: Bool
 
-    init(_ id: LeafTaskID, _ order: ShardOrder, keepsFailure: Bool, scratch: String, now: MonotonicTime) {
+    init(_ id: LeafTaskID, _ order: ShardOrder, scratch: String, now: MonotonicTime) {
         self.id = id
-        self.keepsFailure = keepsFailure
         (self.order, attempt, deadline) = (order, order.attempt, order.time.map { now + $0 })
         input = ResultBuffer(directory: scratch)
     }

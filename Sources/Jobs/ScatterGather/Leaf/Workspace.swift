@@ -38,7 +38,6 @@ final class Workspace: @unchecked Sendable {
     private var watch: DirectoryWatch
     private let mountWatch: MountWatch = MountWatch()
     private var placed: (input: PlacedPath, stamp: PathStatus?)?
-    private var arriving: RawPath?
 
     init(scratch: String) throws(CoterieError) {
         top = try makeScratch(in: scratch)
@@ -80,16 +79,10 @@ final class Workspace: @unchecked Sendable {
 
     // MARK: - Filling
 
-    /// Adds the next piece of a file that an older client ships.
-    func add(_ path: String, isExecutable: Bool, _ bytes: [UInt8], isLast: Bool) throws(CoterieError) {
-        try writeShippedFile(
-            path, below: originals, isExecutable: isExecutable, bytes, isFirst: arriving != RawPath(path))
-        arriving = isLast ? nil : RawPath(path)
-    }
-
+    /// Adds a file that is mounted into the leaf's pod. Call ``furnish()`` afterwards.
     func add(_ file: TreeFile) throws(CoterieError) {
         guard case .bytes(let bytes) = file.source else { return }
-        try add(file.entry.path, isExecutable: file.entry.mode & 0o111 != 0, bytes, isLast: true)
+        try writeShippedFile(file.entry.path, below: originals, isExecutable: file.entry.mode & 0o111 != 0, bytes)
     }
 
     /// Takes the files of a plain job from the node's cache. Call ``furnish()`` afterwards.
@@ -252,8 +245,8 @@ final class Workspace: @unchecked Sendable {
     }
 }
 
-/// Writes a piece of a file whose path comes from a client.
-func writeShippedFile(_ path: String, below top: String, isExecutable: Bool, _ bytes: [UInt8], isFirst: Bool)
+/// Writes a new file at a path that a manifest has chosen.
+private func writeShippedFile(_ path: String, below top: String, isExecutable: Bool, _ bytes: [UInt8])
     throws(CoterieError)
 {
     guard isShippable(path) else { throw CoterieError(.badInput, "invalid name for a shipped file: \(path)") }
@@ -262,9 +255,8 @@ func writeShippedFile(_ path: String, below top: String, isExecutable: Bool, _ b
         parent += "/" + name
         try makeDirectory(parent, mode: 0o755)
     }
-    if isFirst { unlink(top + "/" + path) }
     let file = open(
-        top + "/" + path, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC | O_NOFOLLOW, isExecutable ? 0o755 : 0o644)
+        top + "/" + path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC | O_NOFOLLOW, isExecutable ? 0o755 : 0o644)
     defer { if file >= 0 { close(file) } }
     guard file >= 0, writeAll(file, bytes) == nil else {
         throw writeFailure("cannot write the shipped file \(path)")

@@ -102,6 +102,10 @@ struct WorkspacePreparation {
             for archive in job.fileArchives where cached == nil {
                 workspace.times = try await handle.unpack(archive, into: workspace.originals)
             }
+            // A root that was applied by hand stores the files only if its merge needs them.
+            if job.fileArchives.isEmpty, let directory = options.files {
+                for file in try mountedFiles(below: directory) { try workspace.add(file) }
+            }
         } catch { throw try await reported(error, to: node) }
         try await furnish(workspace, node)
         return workspace

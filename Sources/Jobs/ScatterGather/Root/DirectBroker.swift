@@ -54,7 +54,7 @@ final class DirectBroker {
         switch message {
         case .open(let key):
             guard key == dispatcher.handle.job.key, dispatcher.handle.job.spec.takesDirectShards,
-                dispatcher.legacy == nil, clients[link.id] == nil
+                clients[link.id] == nil
             else { return false }
             clients[link.id] = Client(link)
             link.send(.direct(.opened(epoch: dispatcher.epoch)))
@@ -74,8 +74,8 @@ final class DirectBroker {
         dispatcher.change { $0.cancelDirectShards(own, now: $1) }
     }
 
-    /// - Parameter body: nil if the leaf has put the result into the content store, as a leaf of an earlier release
-    ///   does with a large result. The shard is then declined.
+    /// - Parameter body: nil if the leaf has put the result into the content store, which it must not do with a
+    ///   direct shard. The shard is then declined.
     func finished(_ head: ShardResult, _ body: ResultBuffer?, release: (() -> Void)? = nil) {
         let removed: Shard? = shards.removeValue(forKey: head.shard)
         inputBytes -= removed?.input.count ?? 0

@@ -10,9 +10,6 @@ import ScatterJobs
 final class Dispatcher {
     let handle: JobHandle
     let input: InputReader
-    /// The connections to the clients of an older release, whose job is not replicated (stored in the cluster) but
-    /// exists only in this root. Nil for a replicated job.
-    private(set) weak var legacy: LegacyClients?
     let epoch: Int
     private(set) lazy var direct: DirectBroker = DirectBroker(self)
     private var root: RootMachine
@@ -31,18 +28,17 @@ final class Dispatcher {
 
     init(
         _ handle: JobHandle, writer: ResultWriter, elapsed: TimeSpan, options: GatherRootOptions, scratch: String,
-        transport: any GatherTransport, legacy: LegacyClients?, earlier: AttemptHistory
+        transport: any GatherTransport, earlier: AttemptHistory
     ) {
         self.handle = handle
         self.writer = writer
         self.scratch = scratch
         self.transport = transport
-        self.legacy = legacy
         loop = handle.loop
         epoch = writer.epoch
         input = InputReader(handle)
         var settings = RootSettings(
-            node: options.node, isReplicated: legacy == nil, isPlacedByLeader: options.isPlacedByLeader,
+            node: options.node, isPlacedByLeader: options.isPlacedByLeader,
             leafSilence: options.leafSilence, resultLimit: (ResultWriter.resultLimit, ResultWriter.blobLimit),
             largeShardBytes: UInt64(InputReader.largeShardBytes))
         let wallTime: Int64 = Int64(AttemptTiming.wallClock)
@@ -93,9 +89,7 @@ final class Dispatcher {
     /// Returns when every shard is final and every result is committed.
     func end() async throws(CoterieError) -> JobEnd {
         writer.maySucceed = { [weak self] in
-            guard let self, root.plan.state == .succeeded, handle.job.spec.merge == nil, legacy == nil else {
-                return false
-            }
+            guard let self, root.plan.state == .succeeded, handle.job.spec.merge == nil else { return false }
             await flushRecords()
             return true
         }
@@ -121,8 +115,8 @@ final class Dispatcher {
     }
 
     /// Fails the job as a whole. What is finished is still committed.
-    func fail(_ why: String, cause: Cause? = nil, cancels: Bool = false) {
-        change { $0.fail(why, cause: cause, cancels: cancels, now: $1) }
+    func fail(_ why: String, cause: Cause? = nil) {
+        change { $0.fail(why, cause: cause, now: $1) }
     }
 
     func giveUp(because reason: String) { change { $0.giveUp(because: reason, now: $1) } }

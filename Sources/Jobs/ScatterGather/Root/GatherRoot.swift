@@ -9,7 +9,6 @@ import PatternKit
 import ScatterClient
 import ScatterCore
 import ScatterJobs
-import Wire
 
 public final class GatherRoot: SuppliedContainer, ProgressSource {
     public var onExit: ((Int32) -> Void)?
@@ -25,7 +24,6 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
     private var handle: JobHandle?
     private var dispatcher: Dispatcher?
     private var merge: MergeRun?
-    private var legacy: LegacyClients?
     /// Leaves that connected before the job was claimed.
     private var early: [any GatherStream] = []
     private var isStopped = false
@@ -49,7 +47,7 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
         loop.spawn { [self] in
             do throws(CoterieError) {
                 try await run()
-                if legacy == nil { exit(0) }
+                exit(0)
             } catch {
                 guard !isStopped else { return }
                 // The job has ended, was deleted, or has a newer root.
@@ -91,7 +89,7 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
         let writer = ResultWriter(handle, epoch: epoch)
         let dispatcher = Dispatcher(
             handle, writer: writer, elapsed: elapsed, options: options, scratch: scratch, transport: transport,
-            legacy: legacy, earlier: earlier)
+            earlier: earlier)
         self.dispatcher = dispatcher
         if job.spec.cache {
             CacheLookup.start(for: dispatcher, writer: writer, backend: transport.backend(for: handle.id))
@@ -104,17 +102,12 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
             }
         }
         handle.onLoss = { [weak dispatcher] in dispatcher?.fail("\($0)") }
-        legacy?.attach(dispatcher)
         for stream in early { dispatcher.accept(stream) }
         early = []
         dispatcher.open()
         loop.spawn { [self] in await follow(handle, dispatcher, epoch: epoch) }
 
-        let merge = job.spec.merge.map {
-            MergeRun($0, handle, node: options.node, scratch: scratch) { [weak legacy] directory throws(CoterieError) in
-                try legacy?.copyFiles(to: directory)
-            }
-        }
+        let merge = job.spec.merge.map { MergeRun($0, handle, node: options.node, scratch: scratch) }
         self.merge = merge
         merge?.onFailure = { [weak dispatcher] in dispatcher?.giveUp(because: $0) }
         merge?.onMissingProgram = { [weak self] why in await self?.moveOn(handle, epoch: epoch, because: why) }
@@ -166,39 +159,28 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
             guard handle.job.epoch == epoch else {
                 return handle.close(CoterieError(.conflict, "gather \(handle.id) has a newer root"))
             }
-            if handle.job.state.isTerminal { return legacy == nil ? dispatcher.saveLogs { [self] in exit(0) } : () }
+            if handle.job.state.isTerminal { return dispatcher.saveLogs { [self] in exit(0) } }
             dispatcher.follow()
         }
     }
 
-    /// Opens or creates the job. There are three cases:
+    /// Opens or creates the job. There are two cases:
     /// - The command line has only an id. A client has already submitted the job to the cluster.
-    /// - The command line has a specification, and an older client has created the root's pod. The root runs the job in
-    ///   its own process, without replicating it.
     /// - The command line has a specification, and a user has applied the pod by hand. The root submits the job itself.
     private func openJob() async throws(CoterieError) -> JobHandle {
-        var isLegacy = options.attached
-        var document: JSONValue?
-        if options.spec != nil, !isLegacy {
-            document = try await transport.existingGather(options.gather, loop: loop)
-            isLegacy = document != nil && document?["durable"] == nil
-        }
-        let local = isLegacy ? LocalBackend(scratch: scratch) : nil
+        let isNew: Bool =
+            if options.spec == nil { false } else {
+                try await transport.existingGather(options.gather, loop: loop) == nil
+            }
         let handle = JobHandle(
-            loop: loop, id: options.gather, backend: local ?? transport.backend(for: options.gather), timeout: nil)
+            loop: loop, id: options.gather, backend: transport.backend(for: options.gather), timeout: nil)
         self.handle = handle
         if isStopped { handle.close() }
-        if let spec = options.spec, isLegacy || document == nil {
+        if let spec = options.spec, isNew {
             try await handle.create(ScatterJob(id: options.gather, spec: spec))
         }
         try await handle.refresh()
         guard let spec = options.spec else { return handle }
-        if let local {
-            legacy = try LegacyClients(
-                handle, local, options: options, transport: transport, scratch: scratch, report: report)
-            legacy?.onDone = { [weak self] in self?.exit(0) }
-            return handle
-        }
         guard handle.job.spec == spec.stored, !handle.job.state.isTerminal else {
             throw CoterieError(
                 .conflict, "gather \(options.gather) exists already",
@@ -217,18 +199,12 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
     }
 
     public func stop(_ done: @escaping () -> Void) {
-        guard let legacy, legacy.isTellingEnd, !isStopped else {
-            let end: () -> Void = { [self] in
-                exit(143)
-                done()
-            }
-            guard let dispatcher, !isStopped else { return end() }
-            return dispatcher.saveLogs(then: end)
-        }
-        legacy.stop { [self] in
-            exit(0)
+        let end: () -> Void = { [self] in
+            exit(143)
             done()
         }
+        guard let dispatcher, !isStopped else { return end() }
+        dispatcher.saveLogs(then: end)
     }
 
     private func exit(_ code: Int32) {
@@ -237,7 +213,6 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
         for stream in early { stream.close() }
         dispatcher?.close()
         merge?.kill()
-        legacy?.close()
         handle?.close()
         transport.close()
         removeRecursively(scratch)

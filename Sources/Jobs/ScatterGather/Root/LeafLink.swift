@@ -40,8 +40,7 @@ final class LeafLink {
     func send(_ message: GatherMessage) { channel?.send(message) }
 
     private func received(_ message: GatherMessage) {
-        let isCurrent: Bool = channel?.peerIsCurrent == true
-        dispatcher?.change { $0.received(message, from: id, isCurrent: isCurrent, now: $1) }
+        dispatcher?.change { $0.received(message, from: id, now: $1) }
     }
 
     func disconnect() {
@@ -76,11 +75,6 @@ final class LeafLink {
 
     private func carryOut(_ step: RootEffect.Transfer, _ dispatcher: Dispatcher) async throws(CoterieError) {
         switch step {
-        case .files:
-            try await dispatcher.legacy?.welcome { message in
-                await untilDrained()
-                send(message)
-            }
         case .findInput(let attempt, let shard):
             if dispatcher.isSending(attempt, to: id), let input = try await find(shard, dispatcher) {
                 return dispatcher.change { $0.inputFound(input, for: id, now: $1) }

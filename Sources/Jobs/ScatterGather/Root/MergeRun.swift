@@ -9,10 +9,6 @@ import ScatterCore
 import ScatterJobs
 
 final class MergeRun {
-    /// Adds files to the merge's working directory that are not stored with the job, such as those that an older client
-    /// sent straight to the root.
-    typealias AddFiles = (_ directory: String) throws(CoterieError) -> Void
-
     /// Called with the reason when the merge has failed, so that the root starts no more shards.
     var onFailure: ((String) -> Void)?
     /// Called with the reason if the merge's program was not found, before ``onFailure``.
@@ -29,14 +25,14 @@ final class MergeRun {
     private var isKilled = false
     private var headerWarning: String?
 
-    init(_ command: String, _ handle: JobHandle, node: String, scratch: String, addFiles: @escaping AddFiles) {
+    init(_ command: String, _ handle: JobHandle, node: String, scratch: String) {
         self.command = command
         self.handle = handle
         self.node = node
         self.scratch = scratch
         reader = ResultReader(handle, follows: true)
         outcome = LoopFuture(on: handle.loop) { () throws(CoterieError) in
-            do throws(CoterieError) { return try await self.run(addFiles) } catch {
+            do throws(CoterieError) { return try await self.run() } catch {
                 self.onFailure?("cannot run the merge: \(error.message)")
                 throw error
             }
@@ -94,7 +90,7 @@ final class MergeRun {
     }
 
     /// Runs the merge. Returns nil if the merge was killed before its command started.
-    private func run(_ addFiles: AddFiles) async throws(CoterieError) -> CommandProcess.End? {
+    private func run() async throws(CoterieError) -> CommandProcess.End? {
         let spec = handle.job.spec
         var next = try await reader.next()
         var variables = ["COTERIE_JOB": handle.id, "COTERIE_NODE": node]
@@ -112,7 +108,6 @@ final class MergeRun {
         let place = try await MergeDirectory(for: handle, scratch: scratch)
         let directory: String = place.path
         variables.merge(place.variables.filter { spec.environment[$0.key] == nil }) { $1 }
-        try addFiles(directory)
         let files = try await MergeFiles(in: directory, scratch: place.neighbour, on: handle.loop)
         variables["COTERIE_OUT"] = files.output
         guard !isKilled else { return nil }

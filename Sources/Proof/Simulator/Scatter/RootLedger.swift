@@ -5,7 +5,6 @@ import ScatterCore
 
 struct RootLedger {
     private struct Leaf {
-        let isCurrent: Bool
         var asks: Int = 0
         /// The attempts that the leaf was sent or has had adopted, and has not given back or ended.
         var held: Set<AttemptID> = []
@@ -15,7 +14,7 @@ struct RootLedger {
         var isLeaving: Bool = false
 
         var isIdle: Bool { asks > 0 && held.isEmpty && !isLeaving }
-        var hasSurplus: Bool { isCurrent && held.count > 1 && !unstarted.isEmpty && !isRecalled && !isLeaving }
+        var hasSurplus: Bool { held.count > 1 && !unstarted.isEmpty && !isRecalled && !isLeaving }
 
         mutating func remove(_ attempts: [AttemptID]) {
             held.subtract(attempts)
@@ -36,15 +35,9 @@ struct RootLedger {
 
     init(job: String) { self.job = job }
 
-    mutating func connected(_ leaf: LeafID, isCurrent: Bool) { leaves[leaf] = Leaf(isCurrent: isCurrent) }
+    mutating func connected(_ leaf: LeafID) { leaves[leaf] = Leaf() }
 
-    mutating func received(_ message: GatherMessage, from id: LeafID) throws {
-        switch message {
-        case .onNode, .started, .returned, .leaving, .redialling:
-            guard leaves[id]?.isCurrent == false else { break }
-            throw Violation("gather \(job): a leaf sends \(message), which a root of an earlier release does not know")
-        default: break
-        }
+    mutating func received(_ message: GatherMessage, from id: LeafID) {
         switch message {
         case .ask: leaves[id]?.asks += 1
         case .started(let attempt):
@@ -59,7 +52,7 @@ struct RootLedger {
         }
     }
 
-    mutating func sent(_ message: GatherMessage, to id: LeafID, now: MonotonicTime) throws {
+    mutating func sent(_ message: GatherMessage, to id: LeafID, now: MonotonicTime) {
         switch message {
         case .shard(let order):
             unbalancedSince = nil
@@ -69,9 +62,6 @@ struct RootLedger {
         case .adopted(_, let attempt): leaves[id]?.held.insert(attempt)
         case .cancel(let attempt, _): leaves[id]?.remove([attempt])
         case .recall:
-            if leaves[id]?.isCurrent == false {
-                throw Violation("gather \(job): a leaf of an earlier release is recalled")
-            }
             leaves[id]?.isRecalled = true
             recalledAt = now
         default: break

@@ -23,8 +23,6 @@ final class SimulatedLeaf {
     let place: PodPlace
     let pod: String
     let jobID: String
-    /// Whether the leaf runs the current release, rather than an earlier one.
-    let isCurrent: Bool
     var machine: LeafMachine
     /// The job record with which the leaf's program was set up.
     var job: ScatterJob?
@@ -63,11 +61,10 @@ final class SimulatedLeaf {
     var isExempt: Bool = false
     var isGone: Bool = false
 
-    init(pod: String, of jobID: String, at place: PodPlace, node: String, isCurrent: Bool) {
+    init(pod: String, of jobID: String, at place: PodPlace, node: String) {
         self.place = place
         self.pod = pod
         self.jobID = jobID
-        self.isCurrent = isCurrent
         machine = LeafMachine(
             LeafSettings(
                 pod: pod, node: node, rootSilence: SimulatedLeaf.rootSilence,
@@ -86,9 +83,8 @@ extension World {
             else { continue }
             scatter.startedPods.insert(place)
             note(44, UInt64(place.host), text: "\(name) starts on \(place.host)")
-            let isCurrent: Bool = job.spec.here != nil || settings.sweep?.fatalShard != nil || chance(0.9)
             scatter.leaves.append(
-                SimulatedLeaf(pod: name, of: job.id, at: place, node: hosts[place.host].name, isCurrent: isCurrent))
+                SimulatedLeaf(pod: name, of: job.id, at: place, node: hosts[place.host].name))
         }
         for leaf in scatter.leaves where !leaf.isGone {
             let host: SimulatedHost = hosts[leaf.place.host]
@@ -225,13 +221,13 @@ extension World {
             }
         case .dialSlots: dialSlots(for: leaf, after: random(100..<2_000))
         case .slot(let request): if let slots = leaf.slots { write(request, to: slots.out) }
-        case .create(let id, let order, _): leaf.tasks[id] = .init(shard: order.shard, attempt: order.attempt)
+        case .create(let id, let order): leaf.tasks[id] = .init(shard: order.shard, attempt: order.attempt)
         case .fetchInput(let id, _):
             let isWhole: Bool = chance(0.7)
             later(leaf, 500..<30_000) { $0.inputFetched(id, isWhole: isWhole, now: $1) }
         case .run(let id): try run(id, at: leaf)
         case .storeResult(let id, _): later(leaf, 500..<50_000) { machine, _ in machine.resultStored(id) }
-        case .sendPiece(let id, _): try sendPiece(of: id, from: leaf)
+        case .sendPiece(let id): try sendPiece(of: id, from: leaf)
         case .adopt(let id, let attempt):
             leaf.tasks[id]?.attempt = attempt
             leaf.tasks[id]?.isBodySent = false
@@ -264,7 +260,7 @@ extension World {
         case .flush, .linger, .appendInput, .readUpdate: break
         // Simulated commands write no log.
         case .answer: if let root = leaf.root { write(.inspection(.answer(.absent)), to: root.out) }
-        case .interrupt, .addFile, .furnish: throw Violation("\(leaf.pod) does \(effect) unasked")
+        case .interrupt: throw Violation("\(leaf.pod) does \(effect) unasked")
         }
     }
 
@@ -301,19 +297,17 @@ extension World {
         guard let root = isCalm || chance(0.7) ? roots.last : roots.first else { return }
         let out: SimulatedPipe<GatherMessage> = SimulatedPipe(from: here, to: root.place.host)
         let back: SimulatedPipe<GatherMessage> = SimulatedPipe(from: root.place.host, to: here)
-        // If leaf and root run different releases, they speak the protocol of the older release.
-        let isCurrent: Bool = leaf.isCurrent && root.isCurrent
         back.onMessage = { [weak leaf] world, message in
             guard let leaf else { return }
             guard let message else { return try world.disconnect(leaf) }
             leaf.lastHeard = world.hosts[here].localTime(world.now)
             if message == .recall { leaf.owesAnswerToRecall = true }
-            try world.pass(to: leaf) { $0.received(message, isCurrent: isCurrent, now: $1) }
+            try world.pass(to: leaf) { $0.received(message, now: $1) }
         }
         back.onTurnEnd = { [weak leaf] world in if let leaf { try world.endTurn(of: leaf) } }
         leaf.root = (out, back)
         leaf.lastHeard = hosts[here].localTime(now)
-        accept(from: out, answering: back, isCurrent: isCurrent, at: root)
+        accept(from: out, answering: back, at: root)
         let node: NodeID = hosts[here].id
         try change(leaf) { machine, _ in machine.connected(through: node) }
     }

@@ -7,7 +7,7 @@ extension World {
     /// Starts the state machine of a root that has claimed its job and read the record.
     func startMachine(of root: SimulatedRoot) throws {
         let settings = RootSettings(
-            node: hosts[root.place.host].name, isReplicated: true, isPlacedByLeader: true,
+            node: hosts[root.place.host].name, isPlacedByLeader: true,
             leafSilence: SimulatedRoot.leafSilence, resultLimit: (bytes: 1 << 20, blobs: 1),
             largeShardBytes: UInt64(ScatterScene.shardBytes + 1))
         // A real root reads the history with a query of its own.
@@ -77,21 +77,21 @@ extension World {
     // MARK: - Connections
 
     func accept(
-        from incoming: SimulatedPipe<GatherMessage>, answering outgoing: SimulatedPipe<GatherMessage>, isCurrent: Bool,
+        from incoming: SimulatedPipe<GatherMessage>, answering outgoing: SimulatedPipe<GatherMessage>,
         at root: SimulatedRoot
     ) {
         guard let id = root.machine?.connected() else { return }
         let link = SimulatedRoot.Link(
             id, incoming: incoming, outgoing: outgoing, life: hosts[root.place.host].life, now: time(at: root))
         root.links.append(link)
-        root.ledger.connected(id, isCurrent: isCurrent)
+        root.ledger.connected(id)
         incoming.onMessage = { [weak root, weak link] world, message in
             guard let root, let link, world.isOpen(link, of: root) else { return }
             guard let message else { return try world.pass(to: root) { $0.disconnected(id, now: $1) } }
             link.lastHeard = world.time(at: root)
-            try root.ledger.received(message, from: id)
+            root.ledger.received(message, from: id)
             if case .returned(let attempts) = message { world.statistics.returnedShards += attempts.count }
-            try world.pass(to: root) { $0.received(message, from: id, isCurrent: isCurrent, now: $1) }
+            try world.pass(to: root) { $0.received(message, from: id, now: $1) }
             switch message {
             // The root closes on purpose: for a leaf that hears nothing, and for one that it has given up.
             case .redialling: break
@@ -118,7 +118,7 @@ extension World {
     private func carryOut(_ effect: RootEffect, of root: SimulatedRoot) throws {
         switch effect {
         case .send(let message, let leaf):
-            try root.ledger.sent(message, to: leaf, now: time(at: root))
+            root.ledger.sent(message, to: leaf, now: time(at: root))
             if message == .recall { statistics.recalls += 1 }
             if let link = root.link(leaf) { write(message, to: link.outgoing) }
         case .transfer(let step, let leaf): if let link = root.link(leaf) { try begin(step, on: link, of: root) }
@@ -156,7 +156,6 @@ extension World {
     private func begin(_ step: RootEffect.Transfer, on link: SimulatedRoot.Link, of root: SimulatedRoot) throws {
         let answer: (inout RootMachine, MonotonicTime) -> Void
         switch step {
-        case .files: throw Violation("the root of gather \(root.job.id) sends the files of a replicated job")
         case .findInput(let attempt, let shard):
             // A leaf may ask for an attempt's input again while its cancellation is on the way. That is not a start.
             if root.begunAttempts.insert(attempt).inserted {

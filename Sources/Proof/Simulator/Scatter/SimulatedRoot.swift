@@ -47,8 +47,6 @@ final class SimulatedRoot {
 
     let place: PodPlace
     let client: SimulatedClient
-    /// Whether the root runs the current release, rather than an earlier one.
-    let isCurrent: Bool
     var job: ScatterJob
     /// The epoch that the root got by claiming the job. Zero before the claim.
     var epoch = 0
@@ -97,11 +95,10 @@ final class SimulatedRoot {
     /// Whether the job has ended, or has a newer root.
     var isOver = false
 
-    init(_ job: ScatterJob, at place: PodPlace, client: SimulatedClient, isCurrent: Bool) {
+    init(_ job: ScatterJob, at place: PodPlace, client: SimulatedClient) {
         self.job = job
         self.place = place
         self.client = client
-        self.isCurrent = isCurrent
         ledger = RootLedger(job: job.id)
     }
 
@@ -120,10 +117,8 @@ extension World {
             clients.append(client)
             schedule(after: .milliseconds(100), .clientClock(client.index))
             note(42, UInt64(place.host), text: "root of \(id) starts on \(place.host) as client \(client.index)")
-            let isCurrent: Bool =
-                oracle.replica.scatterJobs[id]?.spec.here != nil || settings.sweep?.fatalShard != nil || chance(0.95)
             scatter.roots.append(
-                SimulatedRoot(ScatterJob(id: id, spec: .absent), at: place, client: client, isCurrent: isCurrent))
+                SimulatedRoot(ScatterJob(id: id, spec: .absent), at: place, client: client))
         }
         for root in scatter.roots {
             let host = hosts[root.place.host]
