@@ -230,8 +230,8 @@ OPTIONS = [
         manifest=TEXT_ONLY, http=Via("decompress=1", note="by default with a record option, unless `shards` is 1"),
         swift=As(
             help="Whether input in gzip, zstd, xz or bzip2 is decompressed. If nil, a file is, and so are records other than plain lines in "
-            "memory. But with `.shards(1)`, only a file in gzip or zstd is.",
-            note="by default as in HTTP, and always a `.file`; with `.shards(1)`, only a file in gzip or zstd",
+            "memory, unless they are one shard.",
+            note="by default as in HTTP, and always a `.file`",
         ),
         python=As(note="by default as in HTTP"),
     ),

@@ -319,25 +319,6 @@ def test_down_and_up_repeat_nothing(programs):
             client.attempt("down", "--all")
 
 
-def test_a_leaf_pool_continues_on_another_leaf(programs):
-    with workspace() as directory:
-        client = Client(programs, directory, "127.0.0.1:7630")
-        client.run("keygen", "pool.key")
-        client.environment |= {"COTERIE_KEY_FILE": str(directory / "pool.key"), "COTERIE_POD": "root", "COTERIE_NODE": "a"}
-        with client.running("root", "root", "--pool", "127.0.0.1:7630"):
-            until("the root answers", lambda: client.ask("gather", "list"))
-            client.environment["COTERIE_POD"] = "first"
-            with client.running("first", "leaf", "--pool") as first:
-                job = Counting(client, "--env=EVERY=0", "--parallel=1")
-                first.terminate()
-                first.wait(TIMEOUT)
-            client.environment["COTERIE_POD"] = "second"
-            with client.running("second", "leaf", "--pool"):
-                assert job.attempt(2)[0] == job.notes("stops")[0][0]
-                client.run("gather", "update", "j", "--retries=9")
-                job.finish()
-
-
 def test_a_shard_outlasts_more_lost_nodes_than_its_limit(new_cluster):
     with plain(new_cluster, 3) as cluster:
         job = Counting(cluster.client(), "--retries=0")

@@ -43,8 +43,6 @@ public struct NodeOptions: Sendable {
     public var isWorker: Bool = false
     /// Whether the node's previous process already ran as a worker node that had handed over all its data.
     public var wasWorker: Bool = false
-    /// The maximum number of pods on a node. Must be the same on all nodes.
-    public var podLimit: Int = Limits.podsPerNode
     /// The node's pods keep running when its process ends, and the next process takes them over.
     public var keepsPods = false
     /// The lease duration of singleton pods, which must never run twice at a time. Must be the same on all nodes.

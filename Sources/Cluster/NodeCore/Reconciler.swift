@@ -439,7 +439,7 @@ extension Membership {
                 id: member.id, name: member.name, tags: member.tags, architecture: meta?.architecture ?? "",
                 isCordoned: scheduling.isCordoned(member.id) || scheduling.isRetired(member.id),
                 podCount: scheduling.livePodCount(on: member.id),
-                isAlive: member.state == .alive && !(member.id == options.id && isStopping), podLimit: options.podLimit)
+                isAlive: member.state == .alive && !(member.id == options.id && isStopping))
             node.capacity = meta?.capacity ?? ResourceAmounts()
             node.ailment = meta?.ailment == .noSandbox && !hasSandbox ? nil : meta?.ailment?.text
             if scheduling.has(.unreached, member.id) || meta?.state == .virgin && !hasLog(member.id) {

@@ -15,8 +15,6 @@ package final class InputSource: @unchecked Sendable {
     private var pending: ArraySlice<UInt8>
     private var hasEnded = false
 
-    /// The formats that `decompress` applies to. Set it before the first ``read(limit:)``.
-    package var formats: [Compression] = Compression.allCases
     /// The format that is being decompressed. Known after the first ``read(limit:)``.
     package private(set) var compression: Compression?
 
@@ -73,7 +71,7 @@ package final class InputSource: @unchecked Sendable {
         // Read only as much as detection needs, so that a slow producer's short first line is not held back.
         while !hasEnded, Compression.isUndecided(by: pending) { pending += try readRaw() }
         mustDetect = false
-        guard let format = Compression(beginning: pending), formats.contains(format) else { return }
+        guard let format = Compression(beginning: pending) else { return }
         (compression, decompression) = (format, try Decompression(format, name: name))
         decompression?.append(pending)
         pending = []

@@ -25,9 +25,6 @@ public enum GatherLimits {
     public static let messageBytes = 512 << 10
     /// Most blobs in one message.
     public static let blobCount = 500
-    /// The service that the leaves of a pool dial. A pool is a root and leaves that stay up on Kubernetes and run any
-    /// job.
-    public static let poolService = "pool/leaf"
     public static let pathBytes = 1_024
     public static let errorBytes = 4_096
     /// The maximum size of a shard that is passed as a command-line argument. This is Linux's limit for one argument.
@@ -147,9 +144,6 @@ public enum GatherMessage: Hashable, Sendable {
     case recall
     /// The job is over.
     case stop
-    /// Assigns a job to an idle leaf of a pool. The strings are the command line with which an ordinary leaf of that
-    /// job would be started. The pool's leaf behaves like such a leaf until the job ends.
-    case employ([String])
     /// Welcomes a leaf to a job that is ready to run. The leaf reads the job's specification and files from
     /// the cluster.
     case durable(epoch: Int)
@@ -195,7 +189,6 @@ public enum GatherMessage: Hashable, Sendable {
         case .shardInputEnd: 51
         case .cancel: 52
         case .stop: 53
-        case .employ: 54
         case .durable: 55
         case .adopted: 56
         case .release: 57
@@ -248,7 +241,6 @@ public enum GatherMessage: Hashable, Sendable {
         case .cancel(let attempt, let grace):
             w.u64(attempt.number)
             w.timeSpan(max(grace, .zero))
-        case .employ(let words): w.strings(words)
         case .inspection(let inspection): inspection.encode(into: &w)
         case .direct(let message): message.encode(into: &w)
         case .finished(let attempt, let outcome, let facts):
@@ -362,7 +354,6 @@ public enum GatherMessage: Hashable, Sendable {
         case 53: return .stop
         case 90: return .inspection(try Inspection(decoding: &r))
         case 91: return .direct(try DirectMessage(decoding: &r))
-        case 54: return .employ(try r.strings(maxCount: 1_000, bytes: PodLimits.specBytes))
         default: throw .invalid(at: 0, what: "gather message \(kind)")
         }
     }

@@ -49,12 +49,6 @@ public struct RecordFormat: Hashable, Sendable {
     /// byte, and for NUL-terminated items, which are not text.
     var skipsByteOrderMark: Bool { records == .lines ? headerLines > 0 : records != .nulTerminated }
 
-    /// Whether compressed input is decompressed by default. It is not for plain lines without a header, or for a job
-    /// with one shard, because both pass on every byte unchanged.
-    public func impliesDecompression(with sharder: ScatterGatherSpec.Sharder) -> Bool {
-        self != .lines && sharder != .shards(1)
-    }
-
     /// The value of `$1` for a shard that is passed to the leaf's command as an argument. A trailing carriage return
     /// and the input's byte order mark are removed. NUL-terminated items stay as they are.
     /// - Parameter range: where `bytes` stand in the input.
@@ -62,5 +56,15 @@ public struct RecordFormat: Hashable, Sendable {
         guard records != .nulTerminated else { return bytes }
         let text: ArraySlice<UInt8> = range.start == 0 ? ByteOrderMark.dropped(from: bytes[...]) : bytes[...]
         return Array(text.dropLast(bytes.last == 13 ? 1 : 0))
+    }
+}
+
+extension ScatterGatherSpec {
+    /// Whether compressed input is decompressed. By default it is not for plain lines without a header, or for a job
+    /// with one shard, because both pass on every byte unchanged.
+    /// - Parameter isPresumed: whether the caller knows that the user means the content even then, for example because
+    ///   the user has left the size of the shards open.
+    public func decompressesInput(isPresumed: Bool = false) -> Bool {
+        decompress ?? (isPresumed || RecordFormat(of: self) != .lines && sharder != .shards(1))
     }
 }

@@ -16,8 +16,7 @@ public struct GatherRootOptions: Sendable {
     /// A leaf that is silent for this long loses its shards, except the one that it is running: see ``SilentLeaves``.
     public var leafSilence = TimeSpan.seconds(6)
 
-    /// Whether the cluster's leader places the job's pods on nodes. False in a pool (a root and leaves that stay up on
-    /// Kubernetes), and for pods that the user has applied by hand.
+    /// Whether the cluster's leader places the job's pods on nodes. False for pods that the user has applied by hand.
     var isPlacedByLeader: Bool { spec == nil && !node.isEmpty }
 
     public init(gather: String, spec: ScatterGatherSpec? = nil) { (self.gather, self.spec) = (gather, spec) }

@@ -10,7 +10,7 @@ import Wire
 extension ScatterSupport {
     /// What collects the rows of a new job for later jobs with `each`; nil if the job needs none, or cannot have any.
     func rowList(for spec: ScatterGatherSpec) -> RowList? {
-        level >= FeatureLevel.sourceReferences && !isPool && spec.shardsAreFiles ? RowList() : nil
+        level >= FeatureLevel.sourceReferences && spec.shardsAreFiles ? RowList() : nil
     }
 }
 
@@ -20,10 +20,6 @@ extension ClusterAPI {
         var chain = JobChain()
         guard spec.hasSources else { return chain }
         let support: ScatterSupport = try await scatterSupport(for: request)
-        guard !support.isPool else {
-            throw CoterieError(
-                .badInput, "a pool may forget its jobs, so none can take data from another", hint: "use a cluster")
-        }
         let isNewer: Bool = !spec.eachJobs.isEmpty || !spec.afterJobs.isEmpty
         let what: String = isNewer ? "--each or --after" : "taking data from another job"
         let level: Int = isNewer ? FeatureLevel.sourceReferences : FeatureLevel.chains

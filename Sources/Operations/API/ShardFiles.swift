@@ -16,11 +16,6 @@ extension ClusterAPI {
         let support: ScatterSupport = try await scatterSupport(for: request)
         var request: SubmitRequest = request
         request.support = support
-        guard !spec.cache || !support.isPool else {
-            throw CoterieError(
-                .badInput, "a pool has no result cache, because it cannot tell what its leaves run in",
-                hint: "leave out the cache option")
-        }
         if spec.shardsAreFiles, !spec.grid.isEmpty { try support.requireFolderShards(for: "a grid over files") }
         if spec.shardsAreRows, case .inline = request.input { _ = try SampleSheet(spec.input ?? [], for: spec) }
         guard case .files(let shards) = request.input else { return request }

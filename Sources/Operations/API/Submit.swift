@@ -15,7 +15,7 @@ package struct SubmitRequest {
     package enum Input {
         /// The input in the job's specification, if there is any.
         case inline
-        case stream(JobInput)
+        case stream(InputSource)
         /// Local files, folders, or rows with their files.
         case files([LocalShard])
         /// Files and input come with later calls, perhaps from another client.
@@ -29,8 +29,6 @@ package struct SubmitRequest {
     package var files: [TreeFile] = []
     /// The pod template for the job's leaves.
     package var template: LeafTemplate?
-    /// Shards that need not run, because the caller has their results.
-    package var skipped = ShardSet()
     /// The identity of the job's shared directory (`here`), as the submitter sees it.
     package var directoryIdentity: DirectoryIdentity?
     /// The submitter's umask, for a job with `here`.
@@ -95,12 +93,10 @@ package struct RetryRequest {
     }
 }
 
-/// What a cluster offers to scatter jobs. The "cluster" may also be a pool: a root and leaves that stay up on
-/// Kubernetes and run any job.
+/// What a cluster offers to scatter jobs.
 package struct ScatterSupport {
     /// The feature level that can be used.
     package var level: Int
-    package var isPool: Bool
     /// How many shards the cluster can run at a time; 0 if its release does not say.
     package var slots: Int
     /// `cpu` is true if no node can enforce CPU limits, and `memory` likewise. Such limits only count as reservations.
@@ -139,7 +135,7 @@ extension ClusterAPI {
     package func scatterSupport() async throws(CoterieError) -> ScatterSupport {
         let version = try await client.query(.version)
         return ScatterSupport(
-            level: Int(clamping: version["usableFeatureLevel"]?.intValue ?? 0), isPool: version["pool"] != nil,
+            level: Int(clamping: version["usableFeatureLevel"]?.intValue ?? 0),
             slots: Int(clamping: version["scatterSlots"]?.intValue ?? 0),
             unenforced: (version["unenforced"]?["cpu"] == true, version["unenforced"]?["memory"] == true))
     }
@@ -162,24 +158,6 @@ extension ClusterAPI {
     ) async throws -> SubmitRequest {
         var request = SubmitRequest(spec, input: .inline)
         request.support = support
-        if support.isPool {
-            guard file == nil else {
-                throw CoterieError(
-                    .badInput, "the leaves of a pool are running already, so they cannot take a template",
-                    hint: "put it into spec.template of the ScatterGather that the pool is expanded from")
-            }
-            guard spec.here == nil, spec.resources.gpus == 0 else {
-                throw CoterieError(
-                    .badInput, "the leaves of a pool are running already, so they cannot take --here or --gpus",
-                    hint: "give volumes and GPUs to the ScatterGather that the pool is expanded from")
-            }
-            if spec.image != ImageReference.host || spec.resources.memoryBytes > 0 {
-                onWarning("--image and --memory do not change the leaves of a pool, which run already")
-            }
-            // A pool (a root and leaves that stay up on Kubernetes) looks like one node to its clients, but its leaves
-            // run elsewhere. So the job must not be sized by the number of that node's cores.
-            request.spec.sharesSlots = false
-        }
         if let file { request.template = try await leafTemplate(file, onWarning: onWarning) }
         request.template?.constrain(&request.spec)
         let limits: ResourceAmounts = request.spec.resources
@@ -213,7 +191,6 @@ extension ClusterAPI {
             try await scatterSupport(for: request).require(level: FeatureLevel.checkpoints, for: "a checkpoint")
         }
         definition.client = caller
-        definition.skipped = request.skipped
         definition.chain = try await chain(of: request)
         definition.retention = try await retention(of: request)
         // The console's jobs get their files later, from another machine.
@@ -312,12 +289,12 @@ extension ClusterAPI {
             if let input = request.spec.input, !input.isEmpty { try format.check(beginning: input) }
             try await feeder.write(whole: request.spec.input ?? [], for: request.spec)
         case .stream(let input):
-            var offset = 0
+            var isFirst: Bool = true
             var growth: ShardGrowth? = request.growth
             var askedAt: MonotonicTime = handle.loop.now
-            while case let bytes = try await input.read(at: offset), !bytes.isEmpty {
-                if offset == 0 { try format.check(beginning: bytes) }
-                offset += bytes.count
+            while case let bytes = try await handle.loop.blocking({ input.nextBlob() }).get(), !bytes.isEmpty {
+                if isFirst { try format.check(beginning: bytes) }
+                isFirst = false
                 if let size = growth?.shardBytes(forNext: bytes.count, after: handle.loop.now - askedAt) {
                     feeder.resizeShards(to: size)
                 }
@@ -372,5 +349,12 @@ extension ClusterAPI {
             handle.job.mixedResultsWarning(since: earlier).map(onWarning)
         }
         return isRetried
+    }
+}
+
+extension InputSource {
+    /// Blocks until there are bytes; empty at the end.
+    fileprivate func nextBlob() -> Result<[UInt8], CoterieError> {
+        Result { () throws(CoterieError) in try read(limit: Blob.usualBytes) }
     }
 }

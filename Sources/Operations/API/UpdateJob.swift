@@ -11,11 +11,6 @@ extension ClusterAPI {
         if let why = update.violation { throw CoterieError(.badInput, why) }
         let support: ScatterSupport = try await scatterSupport()
         try support.require(level: FeatureLevel.jobUpdates, for: "an update")
-        guard !support.isPool || update.changes.memoryBytes == nil else {
-            throw CoterieError(
-                .badInput, "the leaves of a pool are running already, so their memory cannot change",
-                hint: "change the ScatterGather that the pool is expanded from")
-        }
         let earlier: ScatterGatherSpec = handle.job.spec
         if let key {
             try await client.schedule(

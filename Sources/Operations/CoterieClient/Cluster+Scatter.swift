@@ -188,8 +188,6 @@ extension Operations {
     }
 
     fileprivate func open(_ input: ScatterInput, for request: inout SubmitRequest) throws(CoterieError) {
-        let spec: ScatterGatherSpec = request.spec
-        let source: InputSource
         switch input {
         case .count, .files: return
         case .arguments(let words):
@@ -199,16 +197,9 @@ extension Operations {
             request.spec.recordStart = nil
             request.spec.recordLines = nil
             request.spec.nulTerminated = true
-            source = InputSource(bytes: words.flatMap { Array($0.utf8) + [0] })
-        case .data(let bytes, _, _):
-            let isImplied: Bool = RecordFormat(of: spec).impliesDecompression(with: spec.sharder)
-            source = InputSource(bytes: bytes, decompress: spec.decompress ?? isImplied)
-        case .file(let path, _, _):
-            source = try InputSource(path: path, decompress: spec.decompress ?? true)
-            // A program written for release 0.2.0 may send a compressed file as a single shard and decompress it in the
-            // leaf, unless the format is gzip or zstd. To keep such programs working, decompress only those two here.
-            if spec.decompress == nil, spec.sharder == .shards(1) { source.formats = [.gzip, .zstd] }
+            request.input = .stream(InputSource(bytes: words.flatMap { Array($0.utf8) + [0] }))
+        case .data(let bytes, _, _): try request.open(.bytes(bytes))
+        case .file(let path, _, _): try request.open(.file(path), presumingDecompression: true)
         }
-        request.input = .stream(try JobInput(source, loop: loop, copyIn: nil))
     }
 }

@@ -1,11 +1,9 @@
 // Where the input of `coterie scatter` comes from, and how it is cut if the user has not said so.
 import API
 import CommandKit
-import EventLoop
 import Glibc
 import JobFiles
 import Model
-import ScatterClient
 import ScatterCore
 import Wire
 
@@ -14,13 +12,13 @@ struct CommandLineInput: Sendable {
     let path: String?
     /// How the input is split into shards; nil if that is still to be chosen from the input's size.
     let sharder: ScatterGatherSpec.Sharder?
-    private let decompresses: Bool
+    private let presumesDecompression: Bool
     private let files: [LocalShard]
 
     /// Checks the input as far as that is possible without reading it. Only a sample sheet (`--rows`) is read here.
     init(_ flags: SourceFlags, _ options: JobOptions, for spec: ScatterGatherSpec) throws(CoterieError) {
         (path, sharder) = (flags.input == "-" ? nil : flags.input, try options.sharder())
-        decompresses = options.decompress == true || options.sharders.isEmpty || RecordFormat(of: spec) != .lines
+        presumesDecompression = options.sharders.isEmpty || RecordFormat(of: spec) != .lines
         var doubts: [String] = []
         let matches: [ShardFile]
         do {
@@ -104,25 +102,12 @@ struct CommandLineInput: Sendable {
         return max(size, plain * min(max(size / beginning.count, 1), 1 << 20))
     }
 
-    /// Whether the input is a regular file. Such a file can be opened again if the job must be submitted a second time;
-    /// other input needs a copy for that.
-    var isRegularFile: Bool {
-        var info = stat()
-        return path.map { stat($0, &info) == 0 && info.st_mode & S_IFMT == S_IFREG } ?? false
-    }
-
-    func open(_ spec: ScatterGatherSpec, begun: [UInt8], keepsCopy: Bool, on loop: EventLoop) throws(CoterieError)
-        -> SubmitRequest.Input
-    {
-        guard !spec.takesInputFromJob else { return .inline }
-        if spec.shardsAreFiles { return .files(files) }
-        guard Sharder.readsInput(spec.sharder) else { return .inline }
-        let source =
-            if let path { try InputSource(path: path, decompress: decompresses) } else {
-                InputSource(descriptor: 0, name: "standard input", begun: begun, decompress: decompresses)
-            }
-        // Fall back to /dev/shm, because Coterie's own container image has no /tmp.
-        let scratch = environment("TMPDIR") ?? (access("/tmp", W_OK) == 0 ? "/tmp" : "/dev/shm")
-        return .stream(try JobInput(source, loop: loop, copyIn: keepsCopy ? scratch : nil))
+    func open(for request: inout SubmitRequest, begun: [UInt8]) throws(CoterieError) {
+        let spec: ScatterGatherSpec = request.spec
+        guard !spec.takesInputFromJob else { return }
+        if spec.shardsAreFiles { return request.input = .files(files) }
+        guard Sharder.readsInput(spec.sharder) else { return }
+        try request.open(
+            path.map { .file($0) } ?? .standardInput(begun: begun), presumingDecompression: presumesDecompression)
     }
 }

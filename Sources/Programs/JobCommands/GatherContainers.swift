@@ -40,23 +40,13 @@ package struct RootCommand: StrictCommand {
         usage: """
             coterie root --gather ID
             coterie root --gather ID --leaf CMD (--lines N|--shards N|--bytes N|--index N|--args) [options]
-            coterie root --pool ADDRESS [--data DIRECTORY]
             """,
         discussion: """
-            With an id alone it runs, or resumes, a job that was submitted. With --leaf it submits the job itself. \
-            With --pool it serves jobs of any number of clients, on leaves that stay and without a Coterie cluster, as on Kubernetes. All have the \
-            same key: --key.
+            With an id alone it runs, or resumes, a job that was submitted. With --leaf it submits the job itself.
 
             coterie expand -f cluster-configs/scatter-gather.yaml
-            coterie root --pool 0.0.0.0:7630 --key pool.key
             """)
     @Option(help: ArgumentHelp("The job's id.", valueName: "id")) var gather: String?
-    @Option(help: ArgumentHelp("Where to listen for leaves and clients.", valueName: "address")) var pool: String?
-    @Option(
-        help: ArgumentHelp(
-            "Where a leaf pool keeps its jobs (default: a temporary directory).", valueName: "directory"),
-        completion: .directory)
-    var data: String?
     @Option(
         parsing: .unconditional, help: ArgumentHelp("The command of the leaves.", valueName: "command"))
     var leaf: String?
@@ -73,7 +63,7 @@ package struct RootCommand: StrictCommand {
     package init() {}
 
     func options() throws(CoterieError) -> GatherRootOptions {
-        guard let gather else { throw CoterieError(.badInput, "root: --gather or --pool is needed") }
+        guard let gather else { throw CoterieError(.badInput, "root: --gather is needed") }
         var options = GatherRootOptions(gather: gather)
         var given = try JobOptions(flags: [flags, records])
         given.hasRows = rows != nil
@@ -91,30 +81,22 @@ package struct RootCommand: StrictCommand {
         return options
     }
 
-    package func run() throws {
-        if let pool { return try PoolRun.run(at: try resolveAddress(pool, for: "--pool"), data: data) }
-        try JobContainer.root(try options()).run()
-    }
+    package func run() throws { try JobContainer.root(try options()).run() }
 }
 
 package struct LeafCommand: StrictCommand {
     package static let configuration = CommandConfiguration(
         commandName: "leaf", abstract: "The leaf container of a ScatterGather, as expand prints it.",
-        usage: """
-            coterie leaf --gather ID --root POD [--leaf CMD] [options]
-            coterie leaf --pool
-            """,
+        usage: "coterie leaf --gather ID --root POD [--leaf CMD] [options]",
         discussion: """
-            With --pool it waits for jobs at the root that --address names.
+            The leaf takes its command and limits from the job that the root has submitted.
 
             coterie expand -f cluster-configs/scatter-gather.yaml
-            coterie leaf --pool --address pool.example:7630 --key pool.key
             """)
     @Option(help: ArgumentHelp("The job's id.", valueName: "id")) var gather: String?
     @Option(help: ArgumentHelp("The name of the root's pod.", valueName: "pod")) var root: String?
     @Option(parsing: .unconditional, help: ArgumentHelp("The command for one shard.", valueName: "command"))
     var leaf: String?
-    @Flag(help: "Work for all jobs of a leaf pool.") var pool = false
     @Flag(help: "The command gets its shard as $1.") var args = false
     @Option(help: ExitCodeList.help, transform: ExitCodeList.init) var okExit: ExitCodeList?
     @Option(
@@ -130,28 +112,12 @@ package struct LeafCommand: StrictCommand {
 
     func options() throws(CoterieError) -> GatherLeafOptions {
         guard let gather, let root else {
-            throw CoterieError(.badInput, "leaf: --gather and --root are needed, or --pool")
+            throw CoterieError(.badInput, "leaf: --gather and --root are needed")
         }
         var options = GatherLeafOptions(gather: gather, root: root)
         options.files = files
         return options
     }
 
-    /// Parses the command line of a leaf's container.
-    private static func read(_ words: [String]) throws(CoterieError) -> GatherLeafOptions {
-        guard words.count > 2, words[1] == "leaf", let command = try? LeafCommand.parse(Array(words.dropFirst(2)))
-        else {
-            throw CoterieError(.badInput, "the leaf's command is one that this version does not know")
-        }
-        return try command.options()
-    }
-
-    package func run() throws {
-        if pool {
-            return try SuppliedRun.run { client, loop in
-                SuppliedRun(GatherPoolLeaf(loop: loop, client: client, options: LeafCommand.read))
-            }
-        }
-        try JobContainer.leaf(try options()).run()
-    }
+    package func run() throws { try JobContainer.leaf(try options()).run() }
 }

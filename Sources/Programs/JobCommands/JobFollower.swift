@@ -49,10 +49,6 @@ final class JobFollower {
     /// The most stages and nodes that the progress display shows.
     private static let progressLines: Int = 13
 
-    /// The job has vanished from the cluster while it was shown.
-    private(set) var wasLost = false
-    var delivered: ShardSet { printer.delivered }
-
     private let display: JobDisplay
     private let loop: EventLoop
     private let line = ProgressLine()
@@ -124,7 +120,6 @@ final class JobFollower {
         } catch {
             while isEnding { await loop.sleep(.seconds(1)) }
             if printer.isPipeClosed { await end(handle, code: 141, cancels: display.cancelsOnSignal, isQuiet: true) }
-            wasLost = error.code == .notFound && error != handle.loss
             if error.code != .notFound, handle.job.isSubmitted, !handle.job.state.isTerminal {
                 say("gather \(handle.id) may still run: coterie gather attach \(handle.id)")
             }

@@ -15,8 +15,6 @@ import ScatterJobs
 final class ResultPrinter {
     static let bufferBytes = 256 << 10
 
-    /// The shards whose output has been passed on.
-    private(set) var delivered = ShardSet()
     private(set) var isPipeClosed = false
     /// Whether the cluster has already deleted part of the result to free disk space.
     private(set) var isIncomplete = false
@@ -74,10 +72,7 @@ final class ResultPrinter {
         }
         while let result = try await next(of: reader) {
             try await showNotes(of: result)
-            if !isMerged {
-                try await results.pass(result, to: write)
-                if result.head.state == .done { delivered.insert(result.head.shard..<result.head.shard + 1) }
-            }
+            if !isMerged { try await results.pass(result, to: write) }
             position.buffered = reader.position
             if buffer.isEmpty, delivery?.hasPending != true { position.written = position.buffered }
         }

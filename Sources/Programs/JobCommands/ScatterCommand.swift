@@ -66,8 +66,7 @@ package struct ScatterCommand: ParsableCommand {
         let template: ManifestFile? = try readTemplate()
         try input.checkStandardInput(options, for: spec)
         let command = UnsafeTransfer(self)
-        // In a pod, keep trying to connect. On Kubernetes, jobs are submitted to a pool (a long-running root with its
-        // leaves), and this pod may start before the pool.
+        // In a pod, keep trying to connect. On Kubernetes, this pod may start before the cluster's nodes.
         try Invocation.withClientAndLoop(givesUpOnNobody: environment("COTERIE_POD") == nil, waitsForNetwork: true) {
             client, loop in
             try await command.value.submit(spec, input, files, template, client, loop)
@@ -105,29 +104,21 @@ package struct ScatterCommand: ParsableCommand {
         var request = try await api.request(for: spec, template: templateFile, in: support) {
             writeWarning($0)
         }
-        let keepsCopy = support.isPool && !plan.isRegularFile
         // A directory with an absolute name need not be the one that this machine has there.
         if submission.here?.hasPrefix("/") == true { request.directoryIdentity = nil }
-        (request.input, request.files) = (try plan.open(spec, begun: begun, keepsCopy: keepsCopy, on: loop), files)
+        try plan.open(for: &request, begun: begun)
+        request.files = files
         request.leavesSharderOpen = plan.sharder == nil
-        // A pool may need the job again, with the same shards.
-        if hasPaused, !support.isPool { request.growth = ShardGrowth(sizing) }
+        if hasPaused { request.growth = ShardGrowth(sizing) }
         request.readsAhead = true
         request.dialsAhead = support.holdsEarlyStreams && submission.name == nil
         var display = try JobDisplay(output, client: client, loop: loop)
         display.cancelsOnSignal = true
-        let run = JobFollower(display)
-        while true {
-            do {
-                let job = try await api.submit(request)
-                return try await run.show(job.handle, upload: job.upload, detaches: submission.detach)
-            } catch let error as CoterieError where support.isPool && error.code == .notFound && run.wasLost {
-                writeError("coterie: scatter: the pool has lost gather \(spec.name), so it is submitted again")
-                request.skipped = run.delivered
-                if !keepsCopy { request.input = try plan.open(spec, begun: [], keepsCopy: false, on: loop) }
-            } catch let error as CoterieError where output.propagate {
-                Invocation.fail(error, code: Model.ExitCode.ownFailure.rawValue)
-            }
+        do {
+            let job = try await api.submit(request)
+            try await JobFollower(display).show(job.handle, upload: job.upload, detaches: submission.detach)
+        } catch let error as CoterieError where output.propagate {
+            Invocation.fail(error, code: Model.ExitCode.ownFailure.rawValue)
         }
     }
 }

@@ -20,7 +20,6 @@ extension Agent {
             if case .watch = request { clients.end(id, error) } else { clients.respond(id, .failure(error)) }
         }
         do { asked = try AccessRequest(request) } catch { return refuse(error) }
-        if authority == .pool, let answer = poolAnswer(to: asked) { return clients.respond(id, answer) }
         let serve: (() -> Void)? =
             switch (request, asked) {
             case (.watch, .query(let query)): { self.watches.start(id, query, authority: authority) }

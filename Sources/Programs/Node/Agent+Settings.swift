@@ -34,7 +34,6 @@ extension Agent {
         settings.isWorker = options.isWorker
         settings.wasWorker = WorkerFile.exists(in: directory.path)
         settings.hasTunnels = realPath(NodeTunnels.directory(in: directory.path)) != nil
-        settings.podLimit = options.podLimit
         settings.silentNodeGrace = options.silentNodeGrace
         settings.podNetwork = (options.podNetwork ?? HostRoutes().freeRange, isChosen: options.podNetwork != nil)
         settings.keepsPods = options.podsOnExit == .keep

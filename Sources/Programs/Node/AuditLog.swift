@@ -93,7 +93,6 @@ struct AuditLines {
         switch client {
         case .operator: "operator"
         case .credential(let id): "credential \(id)"
-        case .pool: "pool"
         case .pod(let name): "pod \(name)"
         case .queuePort: "queue port"
         case .console: "console"

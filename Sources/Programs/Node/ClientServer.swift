@@ -127,22 +127,16 @@ final class ClientServer {
     }
 
     /// Serves the stream port, for nodes and for clients with the key.
-    func serve(streams listener: Listener) { serve(listener, as: .operator, key: nil) }
-
-    /// Serves the port of a pool (a node that only runs scatter jobs). Its clients and leaves all authenticate with
-    /// `key`.
-    func serve(pool listener: Listener, key: any AccessKey) { serve(listener, as: .pool, key: key) }
-
-    private func serve(_ listener: Listener, as authority: Authority, key: (any AccessKey)?) {
+    func serve(streams listener: Listener) {
         listeners.append(listener)
         listener.onConnection = { [weak self] stream in
             guard let self else { return stream.close() }
             do {
                 // The peer's host may disappear without closing the connection.
                 stream.probeSilence()
-                let tls = try TLSSession(role: .server, key: key ?? self.key)
+                let tls = try TLSSession(role: .server, key: self.key)
                 self.accept(
-                    SecureStream(loop: self.loop, stream: stream, tls: tls), authority: authority, mayBeNode: true)
+                    SecureStream(loop: self.loop, stream: stream, tls: tls), authority: .operator, mayBeNode: true)
             } catch {
                 stream.close()
             }
@@ -267,15 +261,13 @@ final class ClientServer {
         answer.agreedProtocol = agreed
         switch hello.role {
         case .client:
-            if connection.authority != .pool { answer.cluster = clusterName }
+            answer.cluster = clusterName
             if mayBeNode { answer.version = versionDocument?() }
             guard !mayBeNode || !isFull else {
                 return refuse(CoterieError(.busy, "this node has too many clients", hint: "ask another node"))
             }
             unauthenticated.remove(connection.number)
-            guard connection.authority != .pool, let shown = connection.link.stream.shownKey,
-                let credential = shown.credential
-            else {
+            guard let shown = connection.link.stream.shownKey, let credential = shown.credential else {
                 return welcome(connection, answer)
             }
             connection.authority = .credential(credential)
@@ -291,7 +283,7 @@ final class ClientServer {
             guard connection.link.stream.shownKey?.credential == nil else {
                 return refuse(CoterieError(.notAllowed, "a credential is for clients; a node needs the cluster's key"))
             }
-            guard mayBeNode, connection.authority != .pool else {
+            guard mayBeNode else {
                 return refuse(CoterieError(.notAllowed, "nodes connect to the stream port"))
             }
             if let withdrawal { return refuse(withdrawal) }
@@ -351,8 +343,7 @@ final class ClientServer {
         key = keyring
         let names = keyring.keys.map(\.name)
         for connection in Array(connections.values) {
-            guard let shown = connection.link.stream.shownKey, shown.credential == nil, !names.contains(shown.name),
-                connection.authority != .pool
+            guard let shown = connection.link.stream.shownKey, shown.credential == nil, !names.contains(shown.name)
             else { continue }
             drop(connection)
         }

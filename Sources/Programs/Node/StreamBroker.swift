@@ -50,7 +50,7 @@ final class StreamBroker {
     /// Receives streams that upload or download the blobs of images: see ``ImageMessage``.
     var onImageStream: ((SecureStream, [UInt8]) -> Void)?
     /// Called for each stream to a service. Returns true if the receiver takes the stream. It takes those for job data,
-    /// stored logs, slots (turns on the node's cores) and a pool (a node that only runs scatter jobs).
+    /// stored logs and slots (turns on the node's cores).
     var onScatterStream: ((String, FrameLink, Authority) throws(CoterieError) -> Bool)?
     /// Receives streams that speak the queue protocol, from pods and clients.
     var onQueueStream: ((SecureStream, [UInt8], Authority) -> Void)?

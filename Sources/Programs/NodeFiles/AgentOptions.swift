@@ -60,9 +60,6 @@ public struct AgentOptions: Sendable {
     public var tags: [String: String] = [:]
     public var sandbox: SandboxMode = .auto
     public var podsOnExit: PodsOnExit = .keep
-    /// The most pods on this node. Only a pool (a node that only runs scatter jobs) changes the default, because its
-    /// leaves run on other machines.
-    public var podLimit: Int = Limits.podsPerNode
     /// The range of pod addresses. Nil keeps the cluster's, or else chooses one that this host does not use.
     public var podNetwork: CIDR?
     /// See ``PodRuntimeOptions/processLimit``.

@@ -18,8 +18,8 @@ public struct ScatterJob: TaggedRecord, Sendable {
     /// by hand.
     public var rootPod: PodSpec?
     public var leafPod: PodSpec?
-    /// Shards that need not run, because the client already has their results. This happens when a pool (a root and
-    /// leaves that stay up on Kubernetes) has lost a job, and the client submits the job again.
+    /// Shards that need not run, because the client already has their results. Only stored jobs have any:
+    /// clients up to 0.7.0 set it when they submitted a lost job again.
     public var skipped = ShardSet()
     public var chain: JobChain = .absent
     /// The blobs of the job's sources to which its input and files refer, sorted by digest. This job's directory has

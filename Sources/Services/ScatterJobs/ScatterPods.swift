@@ -78,7 +78,7 @@ public struct ScatterPods: Sendable {
     public static func leafName(_ id: String, _ number: Int) -> String { "gather-\(id)-leaf-\(number)" }
 
     /// Whether the pod is named like a leaf that the leader creates for this job. False for a leaf that was applied by
-    /// hand under another name, and for a leaf of a pool (a root and leaves that stay up on Kubernetes).
+    /// hand under another name.
     public static func isLeaf(_ pod: String, of id: String) -> Bool { pod.hasPrefix("gather-\(id)-leaf-") }
 
     public static func job(ofRoot pod: String) -> String? {

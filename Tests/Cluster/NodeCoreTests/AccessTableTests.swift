@@ -100,7 +100,7 @@ private struct Facts: AccessFacts {
         case .queuePort:
             // Its protocol has no such command. The agent itself speaks for closed connections.
             if ["anybody", "return jobs"].contains(request.verb) { return true }
-        case .console, .pool:
+        case .console:
             if request.verb == "anybody" { return true }
         }
         return client.grants.contains { allows($0, request.verb, request.name) }

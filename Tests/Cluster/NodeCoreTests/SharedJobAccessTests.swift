@@ -41,7 +41,7 @@ private struct Facts: AccessFacts {
 }
 
 @Suite struct SharedJobAccessTests {
-    private let everybody = [alice, bob, admin, .operator, .pod("leaf"), .pod("forged"), .pool, .console, .queuePort]
+    private let everybody = [alice, bob, admin, .operator, .pod("leaf"), .pod("forged"), .console, .queuePort]
 
     private func allowed(_ request: AccessRequest) -> [Authority] {
         everybody.filter { AccessTable.verdict(on: request, by: $0, Facts()) == .allowed }

@@ -9,11 +9,10 @@
 //     pod.sock                    pod            its manifest, and its own gather
 //     queue port                  queuePort      every queue, but nothing else
 //     agent.sock, the console     console        read
-//     the port of a pool          pool           pods and read; the agent admits only what concerns scatter jobs
 //
 // docs/reference/permissions.md describes the same rules for users.
 //
-// A gather is a scatter job. A pool is a root and leaves that stay up on Kubernetes and run any scatter job.
+// A gather is a scatter job.
 import Credentials
 import Leases
 import Model
@@ -35,8 +34,6 @@ public enum Authority: Hashable, Sendable {
     case queuePort
     /// The console that the agent runs.
     case console
-    /// A client with the key of a pool, whose node runs nothing but scatter jobs.
-    case pool
 }
 
 /// A request as far as permissions depend on it.
@@ -218,7 +215,6 @@ public enum AccessTable {
             return facts.claims(ofPod: name) + [.gather(id, reports: true)]
         case .queuePort: return [.queue("*", .manage)]
         case .console: return [.read]
-        case .pool: return [.pods, .read]
         }
     }
 
@@ -238,7 +234,7 @@ public enum AccessTable {
             return CoterieError(
                 .notAllowed, "the credential \(id) does not allow \(names)",
                 hint: "ask for one made with: coterie credential create --allow \(names)")
-        case .queuePort, .console, .pool, .operator:
+        case .queuePort, .console, .operator:
             return CoterieError(
                 .notAllowed, "this is not allowed here: it needs \(names)",
                 hint: "ask with the cluster's key, or on the node's socket")

@@ -11,7 +11,7 @@ extension ReplicatedState {
         case .operator: false
         case .credential(let id): claims(of: id)?.contains(.admin) != true
         case .pod(let name): isGuests(pod: name)
-        case .queuePort, .console, .pool: true
+        case .queuePort, .console: true
         }
     }
 

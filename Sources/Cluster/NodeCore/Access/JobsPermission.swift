@@ -12,7 +12,7 @@ extension Authority {
         switch self {
         case .credential(let id): "credential \(id)"
         case .pod(let name): "pod \(name)"
-        case .operator, .pool, .console, .queuePort: ""
+        case .operator, .console, .queuePort: ""
         }
     }
 

@@ -69,7 +69,7 @@ enum SharedJobAccess {
                 facts.claims(of: id)?.contains(.admin) == true && facts.hasPlainJobs && !job.needsSandbox
             account = facts.account(of: id) ?? (job.image.isNeeded || isPlain ? SharedDirectory.agentAccount : nil)
         case .operator: account = SharedDirectory.agentAccount
-        case .pod, .queuePort, .console, .pool: account = nil
+        case .pod, .queuePort, .console: account = nil
         }
         guard let account, account != SharedDirectory.sshAccount,
             marks.allSatisfy({ $0.account == account && $0.owner == authority.jobOwner })
@@ -114,7 +114,7 @@ extension Authority {
     public var submitter: String? {
         switch self {
         case .credential, .operator: jobOwner
-        case .pod, .queuePort, .console, .pool: nil
+        case .pod, .queuePort, .console: nil
         }
     }
 }

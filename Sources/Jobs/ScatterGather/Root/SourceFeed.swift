@@ -153,7 +153,7 @@ final class SourceFeed {
             try await copy(filesOf: source, to: feeder)
         } else {
             let decodes: Bool =
-                spec.decompress ?? (feed.shardBytes > 0 || format.impliesDecompression(with: spec.sharder))
+                spec.decompressesInput(isPresumed: feed.shardBytes > 0)
             try await write(outputOf: source, format: format, decodes: decodes, to: feeder)
         }
         feeder.notes += warnings.map(InputWarning.source)

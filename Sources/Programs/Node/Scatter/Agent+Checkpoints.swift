@@ -20,14 +20,13 @@ extension Agent {
 
     /// Passes the node's pods to the runtime, without the leaves that are being kept from running.
     func assign(_ records: [PodRecord]) {
-        if let pool = scatter.pool { return pool.assigned(records) }
         pods.assigned(loop.now < scatter.leavesPausedUntil ? records.filter { !keepsCheckpoints($0) } : records)
     }
 
     /// Stops those leaves, starts none for this long, and calls back when they have ended or the time is over.
     func saveCheckpoints(pausingFor span: TimeSpan, then: @escaping () -> Void) {
         let until: MonotonicTime = loop.now + span
-        let leaves: [RunKey] = scatter.pool == nil ? core.ownPods.filter(keepsCheckpoints).map { RunKey($0) } : []
+        let leaves: [RunKey] = core.ownPods.filter(keepsCheckpoints).map { RunKey($0) }
         scatter.leavesPausedUntil = max(scatter.leavesPausedUntil, until)
         guard !leaves.isEmpty else { return then() }
         assign(core.ownPods)

@@ -1,5 +1,4 @@
-// What a node provides to scatter jobs besides their pods: the content store, the file cache, the sharing of its cores,
-// and, in a pool (a node that cannot run pods), the substitute for the pod runtime.
+// What a node provides to scatter jobs besides their pods: the content store, the file cache, and the sharing of its cores.
 import EventLoop
 import Glibc
 import JobStores
@@ -24,7 +23,6 @@ final class ScatterHost {
     var files: StoreThread<FileCache>?
     let slots = SlotBroker()
     let earlyStreams: EarlyStreams = EarlyStreams()
-    var pool: PoolRuntime?
     var memoryGuard: MemoryGuardThread?
     /// Whether this node has caught up with the cluster's list of jobs since it started. Only then can the content
     /// store conclude that an unknown job was deleted.
@@ -43,22 +41,19 @@ final class ScatterHost {
         content?.stop()
         content = nil
         slots.stop()
-        pool?.stop()
         memoryGuard.take()?.stop()
     }
 }
 
 extension Agent {
-    /// Serves a stream to a service for scatter jobs: pool, slots, file cache or content store. Returns false for other
+    /// Serves a stream to a service for scatter jobs: slots, file cache or content store. Returns false for other
     /// services.
     func serveScatter(_ service: String, _ link: FrameLink, _ authority: Authority) throws(CoterieError) -> Bool {
         func raw() -> SecureStream {
             link.send(kind: FrameKind.connected.rawValue)
             return link.becomeRaw().stream
         }
-        if service == GatherLimits.poolService, let pool = scatter.pool, authority == .pool {
-            pool.serve(leaf: raw())
-        } else if service == ContentService.slots {
+        if service == ContentService.slots {
             guard case .pod(let pod) = authority, let job = core.scatterJob(ofPod: pod) else {
                 throw CoterieError(.notAllowed, "only the leaves of a scatter job take slots")
             }
@@ -150,7 +145,7 @@ extension Agent {
     /// After the disk has failed, leaves would fail sound shards until their retries are used up. The log cannot tell
     /// this node to stop them any more.
     func stopJobPods() {
-        guard scatter.pool == nil, case let others = core.ownPods.filter({ core.scatterJob(ofPod: $0.name) == nil }),
+        guard case let others = core.ownPods.filter({ core.scatterJob(ofPod: $0.name) == nil }),
             others.count < core.ownPods.count
         else { return }
         pods.assigned(others)
@@ -200,47 +195,5 @@ extension Agent {
         let id = core.scatterJobs.jobs(of: owner, withArchive: digest).first { $0.archive(withDigest: digest) != nil }?
             .id
         return .success((["gather": JSONValue(id)] as JSONValue).utf8)
-    }
-
-    // MARK: - Pools
-
-    /// Makes this node a pool, which runs scatter jobs without pods. Its clients and leaves connect to `listener` and
-    /// authenticate with `key`. Call it before ``start()``.
-    public func startPool(_ listener: Listener, key: any AccessKey) {
-        let pool = PoolRuntime(
-            loop: loop, node: directory.id, directory: directory.path + "/roots", program: options.programs.coterie)
-        pool.onReport = { [weak self] in self?.input(.podReports([$0])) }
-        pool.onConnection = { [weak self] pod, stream in self?.clients.serve(pod: pod, stream: stream) }
-        scatter.pool = pool
-        clients.serve(pool: listener, key: key)
-    }
-
-    /// The answer to a request from a pool's client; nil for a request about scatter jobs, which the node handles as
-    /// usual.
-    func poolAnswer(to request: AccessRequest) -> ClientResponse? {
-        switch request {
-        case .query(.version):
-            let members = (try? core.document(.version).get().objectValue) ?? []
-            return .success(JSONValue.object(members + JSONMembers.pairs(["pool": .string(options.name)])).utf8)
-        // List no members, because clients of a pool cannot use the node's own address.
-        case .query(.members): return .success((["members": []] as JSONValue).utf8)
-        case .query(.gathers), .query(.gather), .query(.scatterRevision), .query(.scatterRecord), .query(.pods),
-            .query(.pod), .query(.status), .query(.selectedGathers), .query(.ownGathers), .query(.leaf),
-            .query(.attemptHistory), .query(.checkpoints):
-            return nil
-        case .command(let command):
-            switch command {
-            case .scatter, .endSession, .scheduling(.createGather), .scheduling(.finishGather),
-                .scheduling(.cancelGather),
-                .scheduling(.forgetGather):
-                return nil
-            default: break
-            }
-        default: break
-        }
-        return .failure(
-            CoterieError(
-                .badInput, "this is a pool for scatter-gather jobs and no Coterie cluster",
-                hint: "name a node of the cluster with --address"))
     }
 }

@@ -15,8 +15,7 @@ struct InputBody {
     ) throws(CoterieError) {
         let body: () async throws(CoterieError) -> [UInt8] = try call.upload(to: handle, source: source)
         let spec: ScatterGatherSpec = request.spec
-        let decompresses: Bool =
-            !spec.shardsAreFiles && (spec.decompress ?? RecordFormat(of: spec).impliesDecompression(with: spec.sharder))
+        let decompresses: Bool = !spec.shardsAreFiles && spec.decompressesInput()
         let isDecompressed: Bool = call.parameters.string("pieces") == "decompressed"
         guard decompresses || !isDecompressed else {
             throw CoterieError(.badInput, "pieces=decompressed, but this job takes its input as it is")
