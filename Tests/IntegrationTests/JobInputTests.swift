@@ -80,9 +80,12 @@ extension Integration {
                 let packed = Array(try #require(FileManager.default.contents(atPath: path)))
                 var decompressing = ScatterOptions()
                 decompressing.decompress = true
+                var unchanged = ScatterOptions()
+                unchanged.decompress = false
                 for (input, options, output) in [
                     (.file(path, .lines(2)), .init(), Array("1\n2\n3\n4\n".utf8)),
-                    (.file(path, .shards(1)), .init(), packed),
+                    (.file(path, .shards(1)), .init(), Array("1\n2\n3\n4\n".utf8)),
+                    (.file(path, .shards(1)), unchanged, packed),
                     (.data(packed, .shards(1)), decompressing, Array("1\n2\n3\n4\n".utf8)),
                 ] as [(ScatterInput, ScatterOptions, [UInt8])] {
                     let job = try await client.scatter("cat", over: input, options: options)

@@ -126,20 +126,6 @@ extension Integration {
             }
         }
 
-        @Test func aClusterOfTheReleaseBeforeRefusesOnlyTheChangesThatItDoesNotKnow() async throws {
-            try await withCluster(1, tracer: { _ in ["/usr/bin/env", "COTERIE_FEATURE_LEVEL=3"] }) { cluster in
-                let first = try await cluster.coterie([
-                    "scatter", "--name", "j", "--index", "1", "--retries", "0", "--leaf", "test $A",
-                ])
-                #expect(first.code == 1 && first.stderr.contains("add --ok-exit 0,1"), "\(first)")
-                for flags in [["--on", "zone=b"], ["--copy-files"]] {
-                    let refused = try await cluster.coterie(["gather", "retry", "j"] + flags)
-                    #expect(refused.code == 1 && refused.stderr.contains("needs feature level 4"), "\(refused)")
-                }
-                try await cluster.ok(["gather", "retry", "j", "--env", "A=1"])
-            }
-        }
-
         @Test func theAnswersOfAStreamLeafThatAddedALineAreNeverUsedAgain() async throws {
             try await withCluster(1) { cluster in
                 let words = [

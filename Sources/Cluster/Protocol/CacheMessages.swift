@@ -82,17 +82,3 @@ public struct CacheAnswer: TaggedRecord, Sendable {
         field(7, &earlier)
     }
 }
-
-/// The cache query of a root of release 0.3.0, which may keep running after its agent was upgraded. The node ignores
-/// the content of the query, and answers that there is no earlier job.
-public struct LegacyCacheQuery: TaggedValue, Sendable {
-    private var bytes: [UInt8]?
-
-    public static var absent: LegacyCacheQuery { LegacyCacheQuery() }
-    /// The encoded answer to such a query: a record without fields.
-    public var emptyAnswer: [UInt8] { [0] }
-
-    private init() {}
-    public init(reading reader: inout ByteReader) throws(WireError) { bytes = try reader.array(max: reader.remaining) }
-    public func write(to writer: inout ByteWriter) { writer.slice(bytes ?? []) }
-}

@@ -71,11 +71,8 @@ public struct ContentRequest: TaggedRecord, Sendable {
     public enum Kind: String, TaggedName, Sendable {
         /// Stores `bytes`, and answers with the blob. Without bytes, the request only asks whether there is room.
         case put
-        /// Gives this job `blob` without an upload, if another job of the same owner has it; otherwise answers with
-        /// nothing.
-        case reuse
-        /// Like `reuse`, but the ``OfferAnswer`` also says which of `pieces` (byte ranges of the blob, each with its
-        /// own digest) the owner's jobs have.
+        /// Gives this job `blob` without an upload, if another job of the same owner has it. The ``OfferAnswer`` also
+        /// says which of `pieces` (byte ranges of the blob, each with its own digest) the owner's jobs have.
         case offer
         /// Answers with the bytes of `pieces`, from any jobs of the same owner.
         case recall
@@ -88,7 +85,7 @@ public struct ContentRequest: TaggedRecord, Sendable {
         /// digest. A client gets nothing if all blobs exist, `notFound` if a blob is lost, and `unavailable` if that
         /// cannot be told. An empty list from a client stands for the blobs that its job has borrowed.
         case locate
-        /// Only between nodes, from feature level 3: reports that a `put` of the size of `blob` has found too few nodes
+        /// Only between nodes: reports that a `put` of the size of `blob` has found too few nodes
         /// with room. If that write can never fit, the answer says why.
         case makeRoom
         /// Only from a job's root pod: looks up results in the cache. `bytes` contains a ``CacheRequest``.
@@ -96,19 +93,19 @@ public struct ContentRequest: TaggedRecord, Sendable {
         /// Only from a root: answers with the record of the job `source` as a ``ScatterJobUpdate``. The answer leaves
         /// out the first `count` parts of the job's input and its first `offset` batches of results.
         case record
-        /// Between nodes, from feature level 4: adds blobs of the job `source` to this job, without transferring them.
-        /// `bytes` lists their digests. Answers with one byte for each digest. From level 5, a root may send it too, and
+        /// Between nodes: adds blobs of the job `source` to this job, without transferring them.
+        /// `bytes` lists their digests. Answers with one byte for each digest. A root may send it too, and
         /// gets the blobs with their holders.
         case link
-        /// Between nodes, from feature level 4: answers with the byte ranges of blobs that `bytes` lists, as far as
-        /// their data is intact. From level 5, a client may send it too, and gets all the bytes or an error.
+        /// Between nodes: answers with the byte ranges of blobs that `bytes` lists, as far as
+        /// their data is intact. A client may send it too, and gets all the bytes or an error.
         case slices
-        /// From feature level 5: describes the results in `blob`, which is the first of a batch. A root sends it about
+        /// Describes the results in `blob`, which is the first of a batch. A root sends it about
         /// the job `source`.
         case outline
-        /// Between nodes, from feature level 6: answers with the node's ``StoreRoom``.
+        /// Between nodes: answers with the node's ``StoreRoom``.
         case room
-        /// Between nodes, from feature level 6: succeeds if the node has an intact copy of `blob` that it is not about
+        /// Between nodes: succeeds if the node has an intact copy of `blob` that it is not about
         /// to remove.
         case confirm
 
@@ -122,7 +119,6 @@ public struct ContentRequest: TaggedRecord, Sendable {
     public var node = NodeID.absent
     public var key: UInt64 = 0
     public var owner = ""
-    public var cache: LegacyCacheQuery = .absent
     /// The key of an earlier job whose results are the input of this job. If set, a root's `get` or `locate` refers to
     /// the blobs of that earlier job.
     public var source: UInt64 = 0
@@ -136,7 +132,7 @@ public struct ContentRequest: TaggedRecord, Sendable {
         get { attachment.bytes }
         set { attachment = Payload(newValue) }
     }
-    /// Only between nodes, from feature level 6: the CRC32C of the bytes of a `put`, whose digest the sender has computed.
+    /// Only between nodes: the CRC32C of the bytes of a `put`, whose digest the sender has computed.
     public var checksum: UInt64?
     /// The byte ranges of the blob that can be deduplicated. If a `put` omits the bytes of some ranges, `blob` still
     /// carries the digest of the complete blob.
@@ -173,23 +169,11 @@ public struct ContentRequest: TaggedRecord, Sendable {
         field(71, &stripe)
         field(72, &relay)
         field(73, &shards)
-        field(110, &cache)
         field(120, &source)
         field(130, &checksum)
     }
 
     public var omitsPieces: Bool { kind == .put && pieces.contains(where: \.isOmitted) }
-
-    /// A request with the same effect that a node below feature level 3 can read, without `pieces`, `stripe` and
-    /// `shards`. Nil if this request has none of these hints, or cannot do without them.
-    public var withoutHints: ContentRequest? {
-        guard kind == .put || kind == .get, !omitsPieces, !pieces.isEmpty || stripe > 0 || !shards.isEmpty else {
-            return nil
-        }
-        var plain: ContentRequest = self
-        (plain.pieces, plain.stripe, plain.shards) = ([], 0, ShardSet())
-        return plain
-    }
 
     /// Reads a request as it has arrived at a store.
     public init(received payload: [UInt8], attachment: [UInt8]) throws(CoterieError) {

@@ -75,10 +75,9 @@ package enum LocalShard: Sendable {
     }
 
     /// Checks the shards' files against the files that are shipped to every leaf. Throws if a shard's file would
-    /// replace a shipped file with different content.
-    /// - Parameter withAttributes: if true, records the mode and modification time in the header of each shard that is
-    ///   a single file.
-    package static func prepare(_ shards: [LocalShard], beside shipped: [TreeFile], withAttributes: Bool)
+    /// replace a shipped file with different content. Records the mode and modification time in the header of each
+    /// shard that is a single file.
+    package static func prepare(_ shards: [LocalShard], beside shipped: [TreeFile])
         throws(CoterieError) -> [LocalShard]
     {
         let taken: [[UInt8]: TreeFile] = Dictionary(shipped.map { (Array($0.entry.path.utf8), $0) }) { $1 }
@@ -87,7 +86,7 @@ package enum LocalShard: Sendable {
             case .file(var file):
                 guard let info = fileStatus(file.path, followingLinks: true) else { throw cannotRead(file.path) }
                 try file.requireFreePlace(among: taken)
-                if withAttributes { (file.head.mode, file.head.modified) = (info.permissions, info.modified) }
+                (file.head.mode, file.head.modified) = (info.permissions, info.modified)
                 return .file(file)
             case .bundle(_, let files): try requireFreePlaces(for: files, among: taken)
             case .rows(_, let trees): for files in trees.values { try requireFreePlaces(for: files, among: taken) }

@@ -115,7 +115,7 @@ final class ContentCopies {
             guard request.relay.isEmpty else { return await passOn(request) }
             let size: Int = request.bytes.count
             // A new job only asks for room. What could be removed counts as free, and stays until a write needs it.
-            let isQuestion: Bool = size == 0 && view.level >= FeatureLevel.clusterRoom
+            let isQuestion: Bool = size == 0
             let shortages: [StorageShares.Shortage] = disk.shortages(
                 of: size, owner: request.owner, as: request.contentClass)
             if let shortage = shortages.first(where: { !isQuestion || !machine.canFree($0) }) {
@@ -158,7 +158,7 @@ final class ContentCopies {
         case .outline: if let answer = try await outlineLocally(request) { return answer }
         case .room: return disk.room.encoded
         case .confirm: if await disk.confirm(request.blob.digest, key: request.key) { return [] }
-        case .reuse, .lookUp, .record: break
+        case .lookUp, .record: break
         }
         throw CoterieError(.notFound, "\(name) does not have this data")
     }
@@ -180,10 +180,6 @@ final class ContentCopies {
         request.key = job.key
         request.owner = job.owner
         guard id != node else { return try await serveLocally(request) }
-        if view.level < FeatureLevel.contentSharing, let plain = request.withoutHints {
-            let answer: [UInt8] = try await send(plain, to: id, for: job)
-            return Payload(request.shards.isEmpty ? answer : await part(of: answer, for: request))
-        }
         // Name the intended receiver, because another node may have taken over its address.
         request.node = id
         let began: MonotonicTime = loop.now
@@ -208,9 +204,8 @@ final class ContentCopies {
         let digest: ContentDigest = blob.digest
         guard digest == announced ?? digest else { throw ContentCopies.wrongPieces }
         request.contentClass = contentClass
-        if view.level < FeatureLevel.blobChecksums { request.checksum = nil }
         request.pieces = pieces.map { ContentPiece($0.digest, offset: $0.offset, count: $0.count) }
-        let isSpread: Bool = stripe > 0 && view.level >= FeatureLevel.contentSharing
+        let isSpread: Bool = stripe > 0
         let all: [NodeID] =
             isSpread
             ? candidates(forStripe: stripe, of: job) : Array(ranked(candidates(for: digest), for: job).joined())
@@ -298,7 +293,7 @@ final class ContentCopies {
             reasons.append(String(decoding: answer, as: UTF8.self))
         }
         guard let reason = reasons.min(), view.members - reasons.count < copies else { return }
-        // Use the code `failed`, because clients of earlier releases keep retrying after `tooLarge`.
+        // Use the code `failed`, because clients keep retrying after `tooLarge`.
         throw CoterieError(
             .failed, "the job's files and the input that its next shard needs are too large to be stored (\(reason))",
             hint: "\(StorageShares.remedy(for: nil)), ship less, or cut the input with --bytes or --lines: --shards "

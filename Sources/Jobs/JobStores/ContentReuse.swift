@@ -10,14 +10,9 @@ extension ContentCopies {
     static let wrongPieces: CoterieError = CoterieError(
         .badInput, "the pieces do not make up the data that was announced")
 
-    /// The nodes to ask for reusable data. Below feature level 3 only this node is asked, because older releases do not
-    /// know these requests. Nodes that are being emptied of job data are left out, because reuse would add copies
-    /// there.
-    var searched: [NodeID] {
-        ([node] + (view.level >= FeatureLevel.contentSharing ? offers.candidates(by: <) : [])).filter {
-            view.stores[$0]?.keepsCopies ?? true
-        }
-    }
+    /// The nodes to ask for reusable data. Nodes that are being emptied of job data are left out, because reuse would
+    /// add copies there.
+    var searched: [NodeID] { ([node] + offers.candidates(by: <)).filter { view.stores[$0]?.keepsCopies ?? true } }
 
     private func ask(_ offer: ContentRequest, for job: Job) -> [(node: NodeID, answer: LoopFuture<OfferAnswer>)] {
         askEach(searched, on: loop) { id throws(CoterieError) in

@@ -54,10 +54,6 @@ final class ContentSession: StoreSession {
         guard let record = copies.view.jobs[id], record.key == key else {
             throw CoterieError(.notFound, "there is no gather \(id)")
         }
-        if request.cache != .absent {
-            guard request.blob == .absent else { throw CoterieError(.notFound, "the result is no longer in the cache") }
-            return Payload(request.cache.emptyAnswer)
-        }
         if request.source != 0 { return Payload(try await answer(aboutSource: request, of: record)) }
         return try await answer(request, of: record)
     }
@@ -87,10 +83,10 @@ final class ContentSession: StoreSession {
                 stripe: request.stripe, announced: request.omitsPieces ? request.blob.digest : nil)
             if request.contentClass == .result { remember(blob) }
             return Payload(blob.encoded)
-        case .reuse, .offer:
+        case .offer:
             let answer: OfferAnswer =
                 mayReuse ? await copies.offer(request.blob, pieces: request.pieces, copies: count, for: owner) : .absent
-            return Payload(request.kind == .offer ? answer.encoded : answer.blob?.encoded ?? [])
+            return Payload(answer.encoded)
         case .recall:
             guard mayReuse else { throw notOwner }
             return Payload(try await copies.recall(request.pieces, for: owner))

@@ -80,9 +80,7 @@ final class ResultCache {
             answer.superseded = await index(of: job.owner, reading: peers).superseded(by: keys, among: peers)
             return answer
         }
-        let refers: Bool =
-            copies.view.level >= FeatureLevel.cacheReferences
-            && (job.inputEnded || job.referred.bytes < copies.disk.budget / ResultCache.streamParts)
+        let refers: Bool = job.inputEnded || job.referred.bytes < copies.disk.budget / ResultCache.streamParts
         var peers: [ScatterJob] = []
         func search(_ holders: [CachedJob]) async -> (hits: [Hit], count: Int) {
             peers = jobs.cachePeers(of: job, context: request.context, among: holders)
@@ -106,7 +104,7 @@ final class ResultCache {
         } else {
             answer.batches = try await copy(found.hits, to: job)
         }
-        if request.wantsDifference, answer.batches.isEmpty, copies.view.level >= FeatureLevel.cacheReferences {
+        if request.wantsDifference, answer.batches.isEmpty {
             let isKnown: Bool = indexes[job.owner]?.knowsAny(of: keys, among: peers) ?? false
             answer.difference = await copies.difference(of: job, context: request.context, hasKnownKey: isKnown)
         }
@@ -218,7 +216,7 @@ final class ResultCache {
                     first = digest == blob.digest ? blob : referred[place.peer]?[digest]
                     guard first?.isReleased == false else { continue }
                 }
-                if reference.head.source == nil, copies.view.level >= FeatureLevel.resultDetails {
+                if reference.head.source == nil {
                     reference.head.source = ResultSource(job: peers[place.peer].id, shard: place.shard)
                 }
                 reference.head.shard = shard.number
@@ -237,11 +235,8 @@ final class ResultCache {
     private func results(in blob: Blob, of source: ContentCopies.Job) async -> [Int: ResultReference]? {
         if let known = heads[blob.digest] { return known }
         // Let the node that has the blob list its results, so that their bodies stay where they are.
-        var request = ContentRequest(.get, blob)
-        if copies.view.level >= FeatureLevel.sourceReferences {
-            request.kind = .outline
-            request.source = source.key
-        }
+        var request = ContentRequest(.outline, blob)
+        request.source = source.key
         guard let bytes = try? await copies.fetch(request, for: source).bytes,
             let results = await copies.loop.blocking({
                 try? ResultReference.reusable(in: bytes, digest: blob.digest, ofJob: source.key)
@@ -315,8 +310,8 @@ final class ResultCache {
         answer.referred = Set(whole.flatMap(\.blobs).map(\.digest)).sorted().compactMap { linked[$0] }
     }
 
-    /// Copies reused results into the job instead of referring to them. Used below ``FeatureLevel/cacheReferences``,
-    /// and for a job with open input that has reached its limit of references.
+    /// Copies reused results into the job instead of referring to them. Used for a job with open input that has
+    /// reached its limit of references.
     private func copy(_ hits: [Hit], to job: ScatterJob) async throws(CoterieError) -> [ResultBatch] {
         var bodies: [Int: ArraySlice<UInt8>] = [:]
         for sharing in Dictionary(grouping: hits, by: \.first?.digest).values {

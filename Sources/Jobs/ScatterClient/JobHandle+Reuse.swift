@@ -61,7 +61,7 @@ extension JobHandle {
         }
         var answer: OfferAnswer = try await offer(put.blob, pieces: put.pieces)
         // The node names a new blob itself, so the whole blob is hashed here only if the cluster may have it.
-        if put.blob == .absent, hasOldNode || answer.known.contains(true) {
+        if put.blob == .absent, answer.known.contains(true) {
             put.blob = try await blob.name(on: loop)
             answer = try await offer(put.blob, pieces: put.pieces)
         }
@@ -106,14 +106,14 @@ extension JobHandle {
     private func offer(_ blob: Blob, pieces: [ContentPiece]) async throws(CoterieError) -> OfferAnswer {
         var request = ContentRequest(.offer, blob)
         request.pieces = pieces
-        if !hasOldNode {
-            do throws(CoterieError) {
-                let answer: [UInt8] = try await repeating(within: JobHandle.quietWait) { () throws(CoterieError) in
-                    try await content(request)
-                }
-                return (try? OfferAnswer(encoded: answer)) ?? .absent
-            } catch { try checkOpen() }
+        do throws(CoterieError) {
+            let answer: [UInt8] = try await repeating(within: JobHandle.quietWait) { () throws(CoterieError) in
+                try await content(request)
+            }
+            return (try? OfferAnswer(encoded: answer)) ?? .absent
+        } catch {
+            try checkOpen()
+            return .absent
         }
-        return hasOldNode ? OfferAnswer(blob: try? await tryToStore(ContentRequest(.reuse, blob))) : .absent
     }
 }

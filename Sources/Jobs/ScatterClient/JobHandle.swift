@@ -55,8 +55,6 @@ public final class JobHandle {
     private var announced = 0
     /// Counts the beginnings and ends of attempts to resume the job, so that a command can tell whether it overlapped one.
     private var resumptions: Int = 0
-    /// Whether the node is older than feature level 3. Set when it refuses a request that needs that level.
-    private(set) var hasOldNode = false
     /// Whether the cluster already had the last blob that this client asked about before uploading it.
     var wasLastBlobKnown: Bool = false
     /// When a write was last refused for lack of space.
@@ -299,17 +297,8 @@ public final class JobHandle {
         onBlocker?()
     }
 
-    /// Sends a request to the content store once. Hints, the optional fields that a node of an earlier release cannot
-    /// read, are removed for such a node.
-    func content(_ request: ContentRequest) async throws(CoterieError) -> [UInt8] {
-        if hasOldNode, let plain = request.withoutHints { return try await backend.content(plain) }
-        do { return try await backend.content(request) } catch {
-            guard error.code == .badInput, request.kind == .offer || request.withoutHints != nil else { throw error }
-            hasOldNode = true
-            guard let plain = request.withoutHints else { throw error }
-            return try await backend.content(plain)
-        }
-    }
+    /// Sends a request to the content store once.
+    func content(_ request: ContentRequest) async throws(CoterieError) -> [UInt8] { try await backend.content(request) }
 
     /// Tries once to store a blob. Throws `tooLarge` if there is no room, and a transient error if there are too few
     /// nodes.

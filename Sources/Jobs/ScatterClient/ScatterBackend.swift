@@ -26,6 +26,21 @@ public protocol ScatterBackend: AnyObject {
     func close()
 }
 
+/// Defaults for a backend that only reads an ended job, or that keeps its job in this process.
+extension ScatterBackend {
+    public var lastOutage: MonotonicTime? { nil }
+
+    public func history() async throws(CoterieError) -> AttemptHistory {
+        var job = ScatterJob.absent
+        try await update(segments: Int(UInt32.max), batches: Int(UInt32.max)).apply(to: &job)
+        return job.history
+    }
+
+    public func checkpoints(from shard: Int, isSingle: Bool) async throws(CoterieError) -> CheckpointList { .absent }
+
+    public func watchRecord(_ onUpdate: @escaping (ScatterJobUpdate) -> Bool, onEnd: @escaping () -> Void) { onEnd() }
+}
+
 public final class ClusterBackend: ScatterBackend {
     private let loop: EventLoop
     private let client: ClusterClient
@@ -34,9 +49,6 @@ public final class ClusterBackend: ScatterBackend {
     private let timer: LoopTimer
     private var watching: WatchHandle?
     private var isClosed = false
-    /// Whether commands may contain causes (machine-readable failure reasons), because the cluster has shown that all
-    /// its nodes can read them.
-    private var sendsCauses: Bool = false
 
     public init(loop: EventLoop, client: ClusterClient, id: String) {
         self.loop = loop
@@ -51,7 +63,6 @@ public final class ClusterBackend: ScatterBackend {
     public var lastOutage: MonotonicTime? { client.lastOutage }
 
     public func command(_ command: ScatterJobCommand) async throws(CoterieError) -> SchedulingResult {
-        let command: ScatterJobCommand = sendsCauses ? command : command.withoutCauses ?? command
         guard case .scheduling(let result) = try await client.command(.scatter(command)) else {
             throw CoterieError(.failed, "an answer of the wrong kind")
         }
@@ -63,7 +74,6 @@ public final class ClusterBackend: ScatterBackend {
         guard let update = ScatterJobUpdate(document: answer) else {
             throw CoterieError(.failed, "cannot read the job's record", hint: "use the release that the nodes run")
         }
-        sendsCauses = answer["causes"] != nil
         return update
     }
 
@@ -106,7 +116,7 @@ public final class ClusterBackend: ScatterBackend {
             }, onEnd: { _ in onEnd() })
     }
 
-    /// Opens the stream for the job's data in advance. A node of feature level 4 keeps the stream waiting until the job
+    /// Opens the stream for the job's data in advance. The node keeps the stream waiting until the job
     /// exists.
     package func dial() { store.open() }
 

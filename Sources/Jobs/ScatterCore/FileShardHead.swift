@@ -1,9 +1,9 @@
 // The header of a shard that is a file. The file's content follows the header.
 //
-//     PATH 0    or, from feature level 3,    PATH // MODE / TIME 0
+//     PATH 0    or    PATH // MODE / TIME 0
 //
-// TIME is empty if the file is the output of another job. No valid path has a doubled slash, so an older leaf that
-// knows only the first form refuses the second instead of misreading it. ``ShardBundle`` is a third form of the header.
+// TIME is empty if the file is the output of another job. No valid path has a doubled slash, so the two forms
+// cannot be confused. ``ShardBundle`` is a third form of the header.
 import Model
 
 public struct FileShardHead: Hashable, Sendable {

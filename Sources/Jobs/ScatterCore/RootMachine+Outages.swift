@@ -23,7 +23,7 @@ extension RootMachine {
     /// A heartbeat is progress unless the leaf has a result or its next input under way. So a long shard needs no result.
     mutating func heardHeartbeat(at: Int, now: MonotonicTime) {
         guard outages.contains(links[at].pod), let ready = links[at].readyAt, now - ready >= resultDelay,
-            resultBytes(from: links[at].id) == 0, links[at].blocked != nil || plan.nextQueued(at: links[at].id) == nil
+            resultBytes(from: links[at].id) == 0, links[at].isBlocked || plan.nextQueued(at: links[at].id) == nil
         else { return }
         endOutage(at: at, now: now)
     }

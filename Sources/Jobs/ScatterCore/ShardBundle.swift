@@ -2,8 +2,7 @@
 //
 //     0 LABEL 0 ARGUMENT 0 (NAME=VALUE 0)* 0 [tar archive]
 //
-// An older leaf that knows only ``FileShardHead`` reads the leading zero byte as an empty file name, and refuses the
-// shard.
+// The leading zero byte tells it from a ``FileShardHead``, whose path is never empty.
 
 public struct ShardBundle: Hashable, Sendable {
     /// The maximum length of the encoded header, in bytes.

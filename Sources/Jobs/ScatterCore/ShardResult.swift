@@ -140,7 +140,7 @@ public struct ShardResult: Hashable, Sendable {
         return ([path] + values).filter { !$0.isEmpty }.joined(separator: " ")
     }
 
-    /// The head as roots and the clients of direct shards get it, which may be of an earlier release.
+    /// The head as roots and the clients of direct shards get it, in the form that 0.7.0 reads.
     public var withoutDetails: ShardResult {
         var plain: ShardResult = self
         (plain.facts.timing, plain.source) = (nil, nil)

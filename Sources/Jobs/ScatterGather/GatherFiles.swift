@@ -148,59 +148,10 @@ final class ResultBuffer {
     }
 }
 
-/// Input that can be read again from any position. A file is read directly; the data of a pipe is also stored in a
-/// spool.
-package final class ReplayableInput {
-    private let loop: EventLoop
-    private let descriptor: Int32
-    /// The position of the first byte in a seekable file; nil for pipes and terminals.
-    private let base: off_t?
-    private var spool: SpoolFile?
-    private let owns: Bool
-    /// The total size, once the end was reached. Later reads end there as well, even if the file has grown.
-    private(set) var total: UInt64?
-
-    /// - Parameters:
-    ///   - owns: whether to close the descriptor at the end.
-    ///   - begun: bytes that were already read from a pipe.
-    package init(loop: EventLoop, descriptor: Int32, owns: Bool, begun: [UInt8] = [], scratch: String)
-        throws(CoterieError)
-    {
-        self.loop = loop
-        self.descriptor = descriptor
-        self.owns = owns
-        var info = stat()
-        if fstat(descriptor, &info) == 0, info.st_mode & S_IFMT == S_IFREG {
-            base = lseek(descriptor, 0, SEEK_CUR)
-        } else {
-            base = nil
-            let spool = try SpoolFile(in: scratch)
-            try spool.append(begun)
-            self.spool = spool
-        }
+/// Reads up to `limit` bytes. Blocks. The result is empty at the end of the input.
+func readSome(_ descriptor: Int32, at offset: off_t?, limit: Int) -> Result<[UInt8], CoterieError> {
+    guard let bytes = readChunk(descriptor, at: offset, limit: limit) else {
+        return .failure(failure("cannot read the input"))
     }
-
-    deinit { if owns { close(descriptor) } }
-
-    /// Reads the input at `offset`. Only one read at a time is allowed. The result is empty at the end of the input.
-    package func read(at offset: UInt64, limit: Int, then: @escaping (Result<[UInt8], CoterieError>) -> Void) {
-        if let total, offset >= total { return loop.beforeWaiting { then(.success([])) } }
-        if let spool, offset < spool.count {
-            let result = Result { () throws(CoterieError) in try spool.read(at: offset, limit: limit) }
-            return loop.beforeWaiting { then(result) }
-        }
-        let limit = Int(min(UInt64(limit), total.map { $0 - offset } ?? UInt64(limit)))
-        let descriptor = self.descriptor
-        let position = base.map { $0 + off_t(clamping: offset) }
-        loop.blocking {
-            readSome(descriptor, at: position, limit: limit)
-        } then: { [self] result in
-            guard case .success(let bytes) = result else { return then(result) }
-            if bytes.isEmpty { total = offset }
-            if let spool {
-                do throws(CoterieError) { try spool.append(bytes) } catch { return then(.failure(error)) }
-            }
-            then(result)
-        }
-    }
+    return .success(bytes)
 }

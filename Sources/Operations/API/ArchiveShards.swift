@@ -12,7 +12,6 @@ struct ArchiveShards {
     private let spec: ScatterGatherSpec
     private let combinations: Int
     private let takesFolders: Bool
-    private let hasAttributes: Bool
 
     /// The bytes to write at the end of the current shard; nil if no shard is open.
     private var ending: [UInt8]?
@@ -31,11 +30,9 @@ struct ArchiveShards {
     /// - Parameters:
     ///   - takesFolders: makes each directory, with the entries below it, one shard. Otherwise directory entries are
     ///     skipped.
-    ///   - hasAttributes: single files keep their modes and times.
-    init(_ feeder: JobFeeder, for spec: ScatterGatherSpec, takesFolders: Bool, hasAttributes: Bool) {
+    init(_ feeder: JobFeeder, for spec: ScatterGatherSpec, takesFolders: Bool) {
         (self.feeder, self.spec, combinations) = (feeder, spec, spec.shardsPerInput)
         self.takesFolders = takesFolders
-        self.hasAttributes = hasAttributes
     }
 
     mutating func take(_ event: TarReader.Event) async throws(CoterieError) {
@@ -85,7 +82,7 @@ struct ArchiveShards {
             return try await add(entry)
         }
         var head = FileShardHead(path: entry.path)
-        if hasAttributes { (head.mode, head.modified) = (entry.mode & 0o777, entry.modified) }
+        (head.mode, head.modified) = (entry.mode & 0o777, entry.modified)
         try await begin(head.encoded)
     }
 

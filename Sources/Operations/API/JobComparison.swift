@@ -10,12 +10,10 @@ import Wire
 
 extension ClusterAPI {
     /// Returns the state of the existing job with the request's name, and throws if that job differs from the request.
-    /// Nil if there is no such job, or it cannot be compared: nodes below feature level 3 may not report its template.
+    /// Nil if there is no such job, or the cluster has not stored its input.
     func stateOfEqualJob(_ request: SubmitRequest) async throws(CoterieError) -> GatherState? {
         let id: String = request.spec.name
-        guard try await scatterSupport().level >= FeatureLevel.jobComparison, let document = try? await jobDocument(id),
-            let handle = try await job(id)
-        else { return nil }
+        guard let document = try? await jobDocument(id), let handle = try await job(id) else { return nil }
         defer { handle.close() }
         guard let difference = try await difference(of: request, from: handle, document) else {
             return handle.job.state

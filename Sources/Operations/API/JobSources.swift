@@ -7,32 +7,15 @@ import ScatterClient
 import ScatterJobs
 import Wire
 
-extension ScatterSupport {
-    /// What collects the rows of a new job for later jobs with `each`; nil if the job needs none, or cannot have any.
-    func rowList(for spec: ScatterGatherSpec) -> RowList? {
-        level >= FeatureLevel.sourceReferences && spec.shardsAreFiles ? RowList() : nil
-    }
-}
-
 extension ClusterAPI {
     func chain(of request: SubmitRequest) async throws(CoterieError) -> JobChain {
         let spec: ScatterGatherSpec = request.spec
         var chain = JobChain()
         guard spec.hasSources else { return chain }
-        let support: ScatterSupport = try await scatterSupport(for: request)
-        let isNewer: Bool = !spec.eachJobs.isEmpty || !spec.afterJobs.isEmpty
-        let what: String = isNewer ? "--each or --after" : "taking data from another job"
-        let level: Int = isNewer ? FeatureLevel.sourceReferences : FeatureLevel.chains
-        guard support.level >= level else {
-            throw CoterieError(
-                .conflict,
-                "\(what) needs feature level \(level), and the cluster runs \(support.level)",
-                hint: "run the newest release on every node, and end a hold with: coterie upgrade finish")
-        }
         if let id = spec.fromJob {
             chain.input = try await source(id)
             chain.format = SourceFormat(of: spec)
-            if request.leavesSharderOpen { chain.format.slots = max(support.slots, 1) }
+            if request.leavesSharderOpen { chain.format.slots = max(request.clusterSlots, 1) }
         }
         if case let each = try await sources(spec.eachJobs), let first = each.first {
             chain.isEach = true

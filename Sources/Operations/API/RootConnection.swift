@@ -20,8 +20,6 @@ package final class RootConnection {
     private let changed = LoopCondition()
     private var stream: RawStream?
     private var answers: [Inspection.Answer] = []
-    /// How many connections in a row the root has closed without an answer. `epoch` identifies that root.
-    private var refusals: (epoch: Int, count: Int) = (0, 0)
 
     package init(_ api: ClusterAPI, _ handle: JobHandle) { (client, self.handle) = (api.client, handle) }
 
@@ -102,24 +100,9 @@ package final class RootConnection {
             try handle.checkOpen()
             if answers.count > count { (heard, count) = (handle.loop.now, answers.count) }
         }
-        if answers.last?.isLast == true {
-            refusals.count = 0
-            return answers
-        }
-        if self.stream == nil { try noteRefusal() }
+        if answers.last?.isLast == true { return answers }
         close()
         return nil
-    }
-
-    /// Counts a connection that closed without an answer, and throws after four in a row: a root of an earlier release
-    /// closes the connection at the first request.
-    private func noteRefusal() throws(CoterieError) {
-        refusals = (handle.job.epoch, refusals.epoch == handle.job.epoch ? refusals.count + 1 : 1)
-        guard refusals.count >= 4 else { return }
-        throw CoterieError(
-            .conflict,
-            "the root of gather \(handle.id) is of an earlier release, which cannot show or cancel a running shard",
-            hint: "the logs of its pods: coterie gather logs \(handle.id) --pods")
     }
 
     private func connect() async throws(CoterieError) {

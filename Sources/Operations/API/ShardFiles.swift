@@ -8,20 +8,13 @@ import ScatterCore
 import Wire
 
 extension ClusterAPI {
-    /// Validates shards that are files, folders or rows before the job is created. Below feature level 3, the files'
-    /// modes and times are left out, because a leaf may be too old to accept them.
+    /// Validates shards that are files, folders or rows before the job is created.
     func preparingShardFiles(of request: SubmitRequest) async throws(CoterieError) -> SubmitRequest {
         let spec: ScatterGatherSpec = request.spec
-        guard spec.shardsAreFiles || spec.cache else { return request }
-        let support: ScatterSupport = try await scatterSupport(for: request)
+        guard spec.shardsAreFiles else { return request }
         var request: SubmitRequest = request
-        request.support = support
-        if spec.shardsAreFiles, !spec.grid.isEmpty { try support.requireFolderShards(for: "a grid over files") }
         if spec.shardsAreRows, case .inline = request.input { _ = try SampleSheet(spec.input ?? [], for: spec) }
         guard case .files(let shards) = request.input else { return request }
-        if shards.contains(where: { if case .file = $0 { false } else { true } }) {
-            try support.requireFolderShards(for: "a folder or a row as a shard")
-        }
         guard shards.reduce(0, { $0 + $1.count }) <= ScatterGatherSpec.shardLimit / spec.shardsPerInput else {
             throw CoterieError(
                 .tooLarge, "the files and the grid make more than \(ScatterGatherSpec.shardLimit) shards",
@@ -30,8 +23,7 @@ extension ClusterAPI {
         request.input = .files(
             try await loop.blocking { [shipped = request.files] in
                 Result { () throws(CoterieError) in
-                    try LocalShard.prepare(
-                        shards, beside: shipped, withAttributes: support.level >= FeatureLevel.folderShards)
+                    try LocalShard.prepare(shards, beside: shipped)
                 }
             }.get())
         return request
@@ -46,8 +38,7 @@ extension ClusterAPI {
         _ feeder: JobFeeder, for spec: ScatterGatherSpec, takesFolders: Bool,
         with next: () async throws(CoterieError) -> [UInt8]
     ) async throws(CoterieError) {
-        let support: ScatterSupport = try await scatterSupport()
-        feeder.rows = support.rowList(for: spec)
+        feeder.rows = RowList()
         if spec.shardsAreRows, spec.fileColumns.isEmpty {
             var sheet: [UInt8] = []
             while sheet.count <= SampleSheet.byteLimit, case let piece = try await next(), !piece.isEmpty {
@@ -55,9 +46,7 @@ extension ClusterAPI {
             }
             return try await feeder.write(whole: sheet, for: spec)
         }
-        if takesFolders { try support.requireFolderShards(for: "a folder as a shard") }
-        var shards = ArchiveShards(
-            feeder, for: spec, takesFolders: takesFolders, hasAttributes: support.level >= FeatureLevel.folderShards)
+        var shards = ArchiveShards(feeder, for: spec, takesFolders: takesFolders)
         var reader = TarReader()
         while case let piece = try await next(), !piece.isEmpty {
             reader.feed(piece)
@@ -78,14 +67,5 @@ extension ClusterAPI {
                     ]
                 }
             })
-    }
-}
-
-extension ScatterSupport {
-    fileprivate func requireFolderShards(for feature: String) throws(CoterieError) {
-        guard level < FeatureLevel.folderShards else { return }
-        throw CoterieError(
-            .conflict, "\(feature) needs feature level \(FeatureLevel.folderShards)",
-            hint: "run the newest release on every node; see: coterie status")
     }
 }

@@ -40,11 +40,11 @@ package struct SubmitRequest {
     /// Whether to start reading the input before the nodes have confirmed that they have storage for the job. This
     /// saves a round trip.
     package var readsAhead: Bool = false
-    /// Whether to open the stream for the job's data while the job is still being created. This requires
-    /// ``ScatterSupport/holdsEarlyStreams``, and a job id that has never been used.
+    /// Whether to open the stream for the job's data while the job is still being created. This requires a job id
+    /// that has never been used.
     package var dialsAhead: Bool = false
-    /// The cluster's capabilities, if they are known already, which saves a query.
-    var support: ScatterSupport?
+    /// See ``ScatterSupport/slots``. Needed with ``leavesSharderOpen``.
+    var clusterSlots: Int = 0
 
     package init(_ spec: ScatterGatherSpec, input: Input) { (self.spec, self.input) = (spec, input) }
 
@@ -95,9 +95,7 @@ package struct RetryRequest {
 
 /// What a cluster offers to scatter jobs.
 package struct ScatterSupport {
-    /// The feature level that can be used.
-    package var level: Int
-    /// How many shards the cluster can run at a time; 0 if its release does not say.
+    /// How many shards the cluster can run at a time.
     package var slots: Int
     /// `cpu` is true if no node can enforce CPU limits, and `memory` likewise. Such limits only count as reservations.
     var unenforced: (cpu: Bool, memory: Bool)
@@ -111,31 +109,15 @@ package struct ScatterSupport {
         guard !flags.isEmpty, !isStrict else { return nil }
         return "no node can enforce \(flags.joined(separator: " and ")), so shards reserve that much, and may use more"
     }
-
-    /// The client checks the level, because a node of an older release could not even decode the command.
-    func require(level needed: Int, for feature: String) throws(CoterieError) {
-        guard level < needed else { return }
-        throw CoterieError(
-            .conflict, "\(feature) needs feature level \(needed), and the cluster runs \(level)",
-            hint: "run the newest release on every node, and end a hold with: coterie upgrade finish")
-    }
-
-    /// Whether nodes accept a stream for a job's data before the job itself exists.
-    package var holdsEarlyStreams: Bool { level >= FeatureLevel.earlyStreams }
 }
 
 extension ClusterAPI {
     /// How long a client of a job waits for a cluster that is stopped or has no leader. See also ``NetworkWait``.
     private static let timeout = TimeSpan.seconds(120)
 
-    func scatterSupport(for request: SubmitRequest) async throws(CoterieError) -> ScatterSupport {
-        if let known = request.support { known } else { try await scatterSupport() }
-    }
-
     package func scatterSupport() async throws(CoterieError) -> ScatterSupport {
         let version = try await client.query(.version)
         return ScatterSupport(
-            level: Int(clamping: version["usableFeatureLevel"]?.intValue ?? 0),
             slots: Int(clamping: version["scatterSlots"]?.intValue ?? 0),
             unenforced: (version["unenforced"]?["cpu"] == true, version["unenforced"]?["memory"] == true))
     }
@@ -157,7 +139,7 @@ extension ClusterAPI {
         seesSubmittersFiles: Bool = true, onWarning: (String) -> Void
     ) async throws -> SubmitRequest {
         var request = SubmitRequest(spec, input: .inline)
-        request.support = support
+        request.clusterSlots = support.slots
         if let file { request.template = try await leafTemplate(file, onWarning: onWarning) }
         request.template?.constrain(&request.spec)
         let limits: ResourceAmounts = request.spec.resources
@@ -187,12 +169,11 @@ extension ClusterAPI {
         if let why = ScatterPods.violation(id: id) ?? definition.spec.violation { throw CoterieError(.badInput, why) }
         (definition.rootPod, definition.leafPod) = Expansion.jobPods(
             request.spec, template: request.template, directory: request.directoryIdentity, umask: request.umask)
-        if request.spec.checkpoint != nil {
-            try await scatterSupport(for: request).require(level: FeatureLevel.checkpoints, for: "a checkpoint")
-        }
         definition.client = caller
         definition.chain = try await chain(of: request)
-        definition.retention = try await retention(of: request)
+        // Any other value of `keep` shows by itself that it was given.
+        definition.retention.hasExplicitKeep =
+            request.spec.hasExplicitKeep && request.spec.keep == ScatterGatherSpec.absent.keep
         // The console's jobs get their files later, from another machine.
         let uploaded: UploadedFiles? =
             if case .later = request.input { nil } else {
@@ -233,18 +214,6 @@ extension ClusterAPI {
         return SubmittedJob(handle: handle, upload: upload)
     }
 
-    /// Checks the level here, because a node of an older release could not even decode the job.
-    private func retention(of request: SubmitRequest) async throws(CoterieError) -> JobRetention {
-        var retention: JobRetention = .absent
-        // Any other value of `keep` shows by itself that it was given.
-        let keepsDefault: Bool = request.spec.hasExplicitKeep && request.spec.keep == ScatterGatherSpec.absent.keep
-        guard keepsDefault || request.spec.intermediate else { return retention }
-        let support: ScatterSupport = try await scatterSupport(for: request)
-        if request.spec.intermediate { try support.require(level: FeatureLevel.wholePipelines, for: "--intermediate") }
-        retention.hasExplicitKeep = keepsDefault && support.level >= FeatureLevel.clusterRoom
-        return retention
-    }
-
     /// Deletes the new job and throws if the nodes cannot free enough storage for it. Other errors, such as too few
     /// nodes for the job's copies, are ignored here: the job then waits.
     private func requireRoom(_ handle: JobHandle) async throws(CoterieError) {
@@ -275,7 +244,7 @@ extension ClusterAPI {
         let format = RecordFormat(of: request.spec)
         // Inline input is always cut at the same positions, so that a later `apply` can compare it.
         let feeder = JobFeeder(handle, format: format, files: files, isReplay: isReplay || request.spec.input != nil)
-        feeder.rows = request.support?.rowList(for: request.spec)
+        feeder.rows = request.spec.shardsAreFiles ? RowList() : nil
         if request.spec.cache {
             let warning: String? = await handle.loop.blocking { [spec = request.spec, shipped = request.allFiles] in
                 TreeFile.cacheWarning(about: shipped, for: spec)
@@ -316,9 +285,6 @@ extension ClusterAPI {
         if handle.job.spec.strict, let doubt = request.doubts.first { throw CoterieError(doubt: doubt) }
         var retry = ScatterJobCommand.Retry()
         (retry.changes, retry.keepsCheckpoints) = (request.changes, request.keepsCheckpoints)
-        if retry != .absent {
-            try await scatterSupport().require(level: retry.neededLevel, for: "an option of this retry")
-        }
         if request.changes.cpuMilli != nil || request.changes.memoryBytes != nil {
             try await scatterSupport().limitWarning(
                 cpuMilli: request.changes.cpuMilli ?? 0, memoryBytes: request.changes.memoryBytes ?? 0,

@@ -10,7 +10,6 @@ extension ClusterAPI {
     {
         if let why = update.violation { throw CoterieError(.badInput, why) }
         let support: ScatterSupport = try await scatterSupport()
-        try support.require(level: FeatureLevel.jobUpdates, for: "an update")
         let earlier: ScatterGatherSpec = handle.job.spec
         if let key {
             try await client.schedule(

@@ -42,7 +42,7 @@ public struct Member: Hashable, Sendable, Identifiable {
     public var version: String
     /// Whether no new pods are placed on the node.
     public var isCordoned: Bool
-    /// `healthy`, `recovering`, `unhealthy`, `suspect`, `down` or `left`. Nil if a node of 0.6.0 or earlier has answered.
+    /// `healthy`, `recovering`, `unhealthy`, `suspect`, `down` or `left`.
     public var condition: String?
     /// Why the node is unhealthy or recovering.
     public var reason: String?

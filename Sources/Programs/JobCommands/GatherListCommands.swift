@@ -24,9 +24,6 @@ struct JobFilterFlags: ParsableArguments {
         filter.olderThan = olderThan
         return filter
     }
-
-    static let olderNode: CoterieError = CoterieError(
-        .conflict, "the node is of an earlier release, which cannot select jobs", hint: "upgrade the cluster")
 }
 
 package struct GatherList: ParsableCommand {
@@ -49,10 +46,8 @@ package struct GatherList: ParsableCommand {
     package func run() throws {
         var filter: JobFilter = try selection.filter()
         filter.limit = limit ?? (isTerminal(1) && !Invocation.options.json ? GatherList.terminalLimit : nil)
-        let isAsked: Bool = !selection.isEmpty || limit != nil
         try Invocation.withClient { [filter, limit] client in
             let answer: JSONValue = try await client.query(Query(gathers: filter))
-            if isAsked, answer["total"] == nil { throw JobFilterFlags.olderNode }
             Invocation.show(answer) { GatherText.table($0.list("gathers")) }
             guard limit == nil, case let total = Int(answer.int("total")), total > answer.list("gathers").count else {
                 return
@@ -126,9 +121,7 @@ package struct GatherDelete: ParsableCommand {
     private static func delete(_ filter: JobFilter, _ client: ClusterClient, _ loop: EventLoop) async throws -> Deleted
     {
         func select(_ filter: JobFilter) async throws(CoterieError) -> [String] {
-            do { return try await client.query(.ownGathers(filter)).list("ids").compactMap(\.stringValue) } catch {
-                throw error.code == .badInput ? JobFilterFlags.olderNode : error
-            }
+            try await client.query(.ownGathers(filter)).list("ids").compactMap(\.stringValue)
         }
         var wider: JobFilter = filter
         (wider.sparesUnread, wider.sparesKept) = (false, false)

@@ -107,19 +107,12 @@ final class ResultPrinter {
         isIncomplete = reader.releasedCount > 0 && !isMerged && (!display.resumes || job.spec.intermediate)
         let isWhole = !display.isUnmerged && !lacksFiles && doubt == nil && !isIncomplete
         if isWhole, results.awaitsAcknowledgement {
-            let isSkim: Bool = await isSkimmed()
+            let isSkim: Bool = await !display.loop.blocking(PipeReader.hasReadAll)
             display.client.endsSessionWithNextCommand = true
             await results.acknowledgeAll(upTo: position.written, isSkim: isSkim)
         } else if display.acknowledgesParts {
             await acknowledge()
         }
-    }
-
-    /// Whether output is left in a pipe, and the cluster can record that.
-    private func isSkimmed() async -> Bool {
-        guard await !display.loop.blocking(PipeReader.hasReadAll) else { return false }
-        let level: Int64? = try? await display.client.query(.version)["usableFeatureLevel"]?.intValue
-        return level ?? 0 >= FeatureLevel.skimmedResults
     }
 
     /// Reads the next result. If that fails, the files of the earlier results are still installed.

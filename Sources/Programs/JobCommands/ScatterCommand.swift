@@ -111,7 +111,7 @@ package struct ScatterCommand: ParsableCommand {
         request.leavesSharderOpen = plan.sharder == nil
         if hasPaused { request.growth = ShardGrowth(sizing) }
         request.readsAhead = true
-        request.dialsAhead = support.holdsEarlyStreams && submission.name == nil
+        request.dialsAhead = submission.name == nil
         var display = try JobDisplay(output, client: client, loop: loop)
         display.cancelsOnSignal = true
         do {

@@ -69,8 +69,7 @@ extension FileGlob {
         let shipped: [TreeFile] = try ProjectTree(workdir: box.path + "/a").files
         func prepare(_ pattern: String) throws -> [ShardFile] {
             let files = try FileGlob.expand([box.path + "/" + pattern], warn: { _ in })
-            return try LocalShard.prepare(files.map(LocalShard.file), beside: shipped, withAttributes: true).compactMap
-            {
+            return try LocalShard.prepare(files.map(LocalShard.file), beside: shipped).compactMap {
                 if case .file(let file) = $0 { file } else { nil }
             }
         }

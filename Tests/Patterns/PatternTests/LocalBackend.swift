@@ -42,21 +42,12 @@ final class LocalBackend: ScatterBackend {
         case .get:
             guard let bytes = blobs[request.blob.digest] else { throw CoterieError(.notFound, "there is no such blob") }
             return request.part(of: bytes)
-        case .reuse, .offer, .recall, .discard, .locate, .makeRoom, .lookUp, .record, .link, .slices, .outline, .room,
+        case .offer, .recall, .discard, .locate, .makeRoom, .lookUp, .record, .link, .slices, .outline, .room,
             .confirm:
             return []
         }
     }
 
-    func history() throws(CoterieError) -> AttemptHistory {
-        var job = ScatterJob.absent
-        try update(segments: Int(UInt32.max), batches: Int(UInt32.max)).apply(to: &job)
-        return job.history
-    }
-
-    var lastOutage: MonotonicTime? { nil }
-    func checkpoints(from shard: Int, isSingle: Bool) -> CheckpointList { .absent }
-    func watchRecord(_ onUpdate: @escaping (ScatterJobUpdate) -> Bool, onEnd: @escaping () -> Void) { onEnd() }
     func watch(_ onChange: @escaping (Int?) -> Void) { watchers.append(onChange) }
     func close() {}
 }

@@ -187,6 +187,11 @@ struct ContainerOptionTests {
         #expect(leaf.root == "gather-g1-root" && leaf.files == "/f")
     }
 
+    @Test func aManifestWithALeafPoolIsRefused() {
+        #expect(refusal("root", "--pool", "0.0.0.0:7630").contains("--pool"))
+        #expect(refusal("leaf", "--pool").contains("--pool"))
+    }
+
     @Test func whatDoesNotGoTogetherIsRefused() {
         #expect(refusal("root", "--gather", "g", "--leaf", "x").contains("sharder"))
         #expect(refusal("root", "--gather", "g", "--leaf", "x", "--lines", "1", "--args").contains("only one"))

@@ -186,13 +186,6 @@ final class CacheLookup {
                 }
                 return answer
             } catch {
-                // A running agent of an earlier release, whose binary was upgraded on disk, cannot read the request.
-                // Treat that as a cache miss.
-                if error.code == .badInput, !handle.job.spec.refresh {
-                    var nothing = CacheAnswer()
-                    nothing.count = shards.count
-                    return nothing
-                }
                 guard error.isTransient || error.code == .tooLarge else { throw error }
                 hasWaited = handle.loop.now - began > JobHandle.quietWait
                 if hasWaited { handle.note(error) }

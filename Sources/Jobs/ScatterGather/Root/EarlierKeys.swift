@@ -41,7 +41,7 @@ final class EarlierKeys {
         return answer.context
     }
 
-    /// Nil if the node does not answer, or runs an earlier release. The lookup that follows reports lasting errors.
+    /// Nil if the node does not answer. The lookup that follows reports lasting errors.
     private func ask(from first: Int) async -> CacheAnswer? {
         var question = CacheRequest()
         question.epoch = epoch

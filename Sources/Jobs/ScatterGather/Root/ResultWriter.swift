@@ -252,13 +252,7 @@ final class ResultWriter {
                 handle.note(error)
                 var commit = ScatterJobCommand.Commit()
                 (commit.epoch, commit.status) = (epoch, currentStatus)
-                // Below feature level 4, the job's record does not store the three fields below. Copy them from the new
-                // status, so that they do not count as a change.
-                var recorded: RootStatus = handle.job.status
-                recorded.waitingCause = commit.status.waitingCause
-                recorded.stoppedAttempts = commit.status.stoppedAttempts
-                recorded.unfitNodes = commit.status.unfitNodes
-                if commit.status != recorded { try await handle.send(.commit(commit)) }
+                if commit.status != handle.job.status { try await handle.send(.commit(commit)) }
                 await loop.sleep(.milliseconds(500))
             }
         }

@@ -35,12 +35,8 @@ extension Call {
         guard !parameters.isSet("mine") || handle.job.owner == caller.owner else {
             throw CoterieError(.notAllowed, "gather \(name) was not created with this token")
         }
-        let hint: String = "append the shards instead"
         guard handle.job.spec.takesDirectShards, !handle.job.inputEnded, !handle.job.state.isTerminal else {
-            throw CoterieError(.conflict, "gather \(name) takes no direct shards", hint: hint)
-        }
-        guard try await api.scatterSupport().level >= FeatureLevel.directShards else {
-            throw CoterieError(.conflict, "direct shards need feature level \(FeatureLevel.directShards)", hint: hint)
+            throw CoterieError(.conflict, "gather \(name) takes no direct shards", hint: "append the shards instead")
         }
         let channel = DirectChannel(handle)
         caller.channels[channel.id] = channel

@@ -6,26 +6,26 @@ import ScatterJobs
 import Wire
 
 extension RetryChanges {
-    static let fields: [Field] = [
-        Field(name: "memoryBytes", schema: .nullable(.integer(1...1_125_899_906_842_624)), isRequired: false, text: "Memory that a leaf reserves, and may use; null for no limit."),
-        Field(name: "cpuMilli", schema: .nullable(.integer(10...1_024_000)), isRequired: false, text: "Thousandths of a core that a shard reserves, and may use; null for no limit."),
-        Field(name: "gpus", schema: .nullable(.integer(0...64)), isRequired: false, text: "Whole GPUs that each shard has to itself; null for none."),
-        Field(name: "retries", schema: .integer(0...100), isRequired: false, text: "Attempts after the first."),
-        Field(name: "shardTimeout", schema: .nullable(.duration), isRequired: false, text: "Longest time of one attempt; null for no limit."),
-        Field(name: "deadline", schema: .nullable(.duration), isRequired: false, text: "Longest time of this run; null for no limit."),
-        Field(name: "env", schema: .strings, isRequired: false, text: "Variables beside those of the job."),
-        Field(name: "setup", schema: .string, isRequired: false, text: "Another command that prepares each leaf's directory."),
-        Field(name: "failFast", schema: .boolean, isRequired: false, text: "Whether to stop at the first shard that fails for good."),
-        Field(name: "nodeSelector", schema: .strings, isRequired: false, text: "Tags that the leaves' nodes must have, instead of those of the job."),
-        Field(name: "copyFiles", schema: .boolean, isRequired: false, text: "Whether each leaf gets a plain copy of the shipped files, however large."),
-        Field(name: "minSuccess", schema: .number(0...1), isRequired: false, text: "The share of shards that must succeed, 0 to 1. If enough have, no shard runs."),
+    static let fields: [APIField] = [
+        APIField(name: "memoryBytes", schema: .nullable(.integer(1...1_125_899_906_842_624)), isRequired: false, text: "Memory that a leaf reserves, and may use; null for no limit."),
+        APIField(name: "cpuMilli", schema: .nullable(.integer(10...1_024_000)), isRequired: false, text: "Thousandths of a core that a shard reserves, and may use; null for no limit."),
+        APIField(name: "gpus", schema: .nullable(.integer(0...64)), isRequired: false, text: "Whole GPUs that each shard has to itself; null for none."),
+        APIField(name: "retries", schema: .integer(0...100), isRequired: false, text: "Attempts after the first."),
+        APIField(name: "shardTimeout", schema: .nullable(.duration), isRequired: false, text: "Longest time of one attempt; null for no limit."),
+        APIField(name: "deadline", schema: .nullable(.duration), isRequired: false, text: "Longest time of this run; null for no limit."),
+        APIField(name: "env", schema: .strings, isRequired: false, text: "Variables beside those of the job."),
+        APIField(name: "setup", schema: .string, isRequired: false, text: "Another command that prepares each leaf's directory."),
+        APIField(name: "failFast", schema: .boolean, isRequired: false, text: "Whether to stop at the first shard that fails for good."),
+        APIField(name: "nodeSelector", schema: .strings, isRequired: false, text: "Tags that the leaves' nodes must have, instead of those of the job."),
+        APIField(name: "copyFiles", schema: .boolean, isRequired: false, text: "Whether each leaf gets a plain copy of the shipped files, however large."),
+        APIField(name: "minSuccess", schema: .number(0...1), isRequired: false, text: "The share of shards that must succeed, 0 to 1. If enough have, no shard runs."),
     ]
 
-    static let updateFields: [Field] = [
-        Field(name: "memoryBytes", schema: .nullable(.integer(1...1_125_899_906_842_624)), isRequired: false, text: "Memory that the leaves of later attempts reserve, and may use; null for no limit."),
-        Field(name: "retries", schema: .integer(0...100), isRequired: false, text: "Attempts after the first."),
-        Field(name: "shardTimeout", schema: .nullable(.duration), isRequired: false, text: "Longest time of one attempt, which for running ones can only rise; null for no limit."),
-        Field(name: "minSuccess", schema: .number(0...1), isRequired: false, text: "The share of shards that must succeed, 0 to 1."),
+    static let updateFields: [APIField] = [
+        APIField(name: "memoryBytes", schema: .nullable(.integer(1...1_125_899_906_842_624)), isRequired: false, text: "Memory that the leaves of later attempts reserve, and may use; null for no limit."),
+        APIField(name: "retries", schema: .integer(0...100), isRequired: false, text: "Attempts after the first."),
+        APIField(name: "shardTimeout", schema: .nullable(.duration), isRequired: false, text: "Longest time of one attempt, which for running ones can only rise; null for no limit."),
+        APIField(name: "minSuccess", schema: .number(0...1), isRequired: false, text: "The share of shards that must succeed, 0 to 1."),
     ]
 
     /// - Parameter body: checked against ``fields`` or ``updateFields``.
