@@ -52,22 +52,17 @@ extension GatherMachine {
         let id = AttemptID(nextAttempt)
         nextAttempt += 1
         let number = Int(shards[shard].attempts) + 1
-        let isQueued: Bool = leaves[index].reportsStarts && !isHedge
-        if isQueued {
-            enqueue(id, shard: shard, at: index, now: now)
+        if isHedge {
+            begin(Attempt(id: id, shard: shard, leaf: leaf, started: now, isHedge: true))
         } else {
-            begin(Attempt(id: id, shard: shard, leaf: leaf, started: now, isHedge: isHedge))
+            enqueue(id, shard: shard, at: index, now: now)
         }
-        var deadline = jobDeadline
-        // A leaf that reports its starts applies the shard timeout itself, from the moment at which the shard starts.
-        if let limit = options.shardTimeout, !leaves[index].reportsStarts {
-            deadline = min(deadline ?? .distantFuture, now + limit)
-        }
+        // The leaf applies the shard timeout itself, from the moment at which the shard starts.
         effects.append(
             .give(
                 ShardGrant(
-                    leaf: leaf, attempt: id, shard: shard, number: number, isHedge: isHedge, deadline: deadline,
-                    isQueued: isQueued, crowdLimit: crowdLimit(of: shard))))
+                    leaf: leaf, attempt: id, shard: shard, number: number, isHedge: isHedge, deadline: jobDeadline,
+                    isQueued: !isHedge, crowdLimit: crowdLimit(of: shard))))
     }
 
     mutating func begin(_ attempt: Attempt) {

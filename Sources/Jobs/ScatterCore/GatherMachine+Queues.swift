@@ -8,10 +8,9 @@ extension GatherMachine {
     /// Leaves that ask for work and hold none.
     var idleLeaves: [LeafID] { waiting.filter(isIdle) }
 
-    /// Whether the leaf has no shards. A leaf of an older release does not report which of its shards have started, so
-    /// it always counts as idle when it requests a shard.
+    /// Whether the leaf has no shards.
     func isIdle(_ leaf: LeafID) -> Bool {
-        position(of: leaf).map { !leaves[$0].reportsStarts || leaves[$0].queued + leaves[$0].running == 0 } ?? false
+        position(of: leaf).map { leaves[$0].queued + leaves[$0].running == 0 } ?? false
     }
 
     /// The leaf's program has begun this attempt.

@@ -71,9 +71,6 @@ public struct GatherMachine: Sendable {
         /// The id of the leaf's node in the content store, which holds the job's input. Used to prefer shards with
         /// local input.
         var store: NodeID?
-        /// Whether the leaf tells the root when it starts a shard. False for a leaf of an earlier release, whose shards
-        /// count as started as soon as they are assigned.
-        var reportsStarts = false
         /// How many of the leaf's attempts have not started (`queued`), and how many have (`running`).
         var queued = 0
         var running = 0
@@ -90,7 +87,7 @@ public struct GatherMachine: Sendable {
 
         /// The number of shards that the leaf's program works on. A leaf runs one shard at a time, although its earlier
         /// attempts count as running while they deliver their results.
-        var busyCount: Int { reportsStarts ? min(running, 1) : running }
+        var busyCount: Int { min(running, 1) }
     }
 
     struct QueuedShard: Sendable {
@@ -217,18 +214,15 @@ public struct GatherMachine: Sendable {
     }
 
     /// Records a leaf's request for one more shard. The first request registers the leaf.
-    /// - Parameter reportsStarts: if true, a shard that this leaf gets counts as queued, not as running, until
-    ///   ``started(_:now:)`` is called for it.
-    public mutating func ask(
-        _ leaf: LeafID, node: String, store: NodeID? = nil, reportsStarts: Bool = false, now: MonotonicTime
-    ) {
+    /// A shard that the leaf gets counts as queued, not as running, until ``started(_:now:)`` is called for it.
+    public mutating func ask(_ leaf: LeafID, node: String, store: NodeID? = nil, now: MonotonicTime) {
         guard state == .running else { return }
         let at = index(of: leaf)
         if at == leaves.count || leaves[at].id != leaf {
             leaves.insert(Leaf(id: leaf, node: node), at: at)
             noteReady(leaf, node: node)
         }
-        (leaves[at].store, leaves[at].reportsStarts) = (store, reportsStarts)
+        leaves[at].store = store
         leaves[at].asks += 1
         if leaves[at].asks == 1, !shuns(node) { waiting.append(leaf) }
         if failing.isSuspect(node) { reviewSoon() }

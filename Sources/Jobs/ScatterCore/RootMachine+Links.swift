@@ -95,7 +95,7 @@ extension RootMachine {
         if silent.needsPlacement { stopAwaiting(pod: links[at].pod, now: now) } else { review(now: now) }
         links[at].readyAt = links[at].readyAt ?? now
         guard !unsteady.avoids(links[at].node) else { return links[at].withheldAsks += 1 }
-        plan.ask(links[at].id, node: links[at].node, store: links[at].store, reportsStarts: true, now: now)
+        plan.ask(links[at].id, node: links[at].node, store: links[at].store, now: now)
     }
 
     /// The pod has reported every attempt that it has from earlier connections. That may allow the root to dispatch.

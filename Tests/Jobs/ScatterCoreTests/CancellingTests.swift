@@ -16,6 +16,7 @@ import Wire
         machine.open(now: .zero)
         for leaf: UInt64 in [1, 2] { machine.ask(LeafID(leaf), node: "n", now: .zero) }
         let attempts = machine.takeEffects().compactMap { if case .give(let grant) = $0 { grant.attempt } else { nil } }
+        for attempt in attempts { machine.started(attempt, now: .zero) }
         return (machine, attempts)
     }
 

@@ -31,7 +31,7 @@ import Wire
             case 3: machine.cancelDirectShards(added.suffix(2), now: now)
             case 4: machine.leaving(leaf, now: now)
             case 5: machine.tick(now: now)
-            case 6: machine.ask(leaf, node: "n\(leaf.number)", reportsStarts: true, now: now)
+            case 6: machine.ask(leaf, node: "n\(leaf.number)", now: now)
             default:
                 guard !given.isEmpty else { break }
                 let grant = given.removeFirst()
@@ -56,7 +56,9 @@ import Wire
         let shard = try #require(added)
         #expect(machine.adopt(shard: shard, number: 1, at: LeafID(1), node: "n", now: .zero) == nil)
         machine.ask(LeafID(1), node: "n", now: .zero)
-        #expect(grants(&machine).map(\.shard) == [shard])
+        let given = grants(&machine)
+        #expect(given.map(\.shard) == [shard])
+        for grant in given { machine.started(grant.attempt, now: .zero) }
         machine.lost(LeafID(1), now: .zero)
         machine.ask(LeafID(2), node: "n", now: .zero)
         #expect(grants(&machine).map(\.number) == [2])

@@ -55,7 +55,7 @@ private final class Sweep {
     func addLeaf(on node: String) {
         let leaf = LeafID(UInt64(nodes.count + 1))
         nodes[leaf] = node
-        machine.ask(leaf, node: node, reportsStarts: true, now: now)
+        machine.ask(leaf, node: node, now: now)
         carryOut()
     }
 
@@ -84,7 +84,7 @@ private final class Sweep {
             if let end = ends.first, end.at <= now {
                 ends.removeFirst()
                 machine.ended(end.grant.attempt, end.outcome, bytes: 0, standardError: "so\nno module\n", now: now)
-                machine.ask(end.grant.leaf, node: nodes[end.grant.leaf] ?? "", reportsStarts: true, now: now)
+                machine.ask(end.grant.leaf, node: nodes[end.grant.leaf] ?? "", now: now)
                 machine.checkInvariants()
             } else {
                 machine.tick(now: now)
@@ -216,7 +216,7 @@ private final class Sweep {
         job.machine.connected(LeafID(9), node: "b")
         job.run(until: .zero + .seconds(600))
         #expect(job.runs.count == 3 && job.machine.state == .running)
-        job.machine.ask(LeafID(9), node: "b", reportsStarts: true, now: job.now)
+        job.machine.ask(LeafID(9), node: "b", now: job.now)
         let queued: [AttemptID] = job.machine.queuedAttempts(at: LeafID(9))
         #expect(queued.count == 1 && job.machine.takeEffects().count == 1)
         job.machine.blocked(LeafID(9))

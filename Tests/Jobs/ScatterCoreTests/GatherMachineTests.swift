@@ -20,13 +20,15 @@ private struct Bench {
 
     mutating func ask(_ leaf: UInt64, node: String? = nil) -> ShardGrant? {
         machine.ask(LeafID(leaf), node: node ?? "node\(leaf)", now: now)
-        return grants().last
+        let given = grants()
+        for grant in given { machine.started(grant.attempt, now: now) }
+        return given.last
     }
 
     /// As a leaf that holds shards ahead.
     mutating func ask(_ leaf: UInt64, ahead count: Int, store: NodeID? = nil) -> [ShardGrant] {
         for _ in 0..<count {
-            machine.ask(LeafID(leaf), node: "node\(leaf)", store: store, reportsStarts: true, now: now)
+            machine.ask(LeafID(leaf), node: "node\(leaf)", store: store, now: now)
         }
         machine.checkInvariants()
         return grants()
@@ -46,6 +48,7 @@ private struct Bench {
             Issue.record("nothing was given")
             return
         }
+        machine.started(grant.attempt, now: now)
         machine.ended(grant.attempt, outcome, bytes: 1, now: now)
     }
 
@@ -363,7 +366,7 @@ private struct Bench {
             $0.retries = 0
         }
         let grant = bench.ask(1)
-        #expect(grant?.deadline == bench.now + .seconds(1))
+        #expect(grant != nil && grant?.deadline == nil)
         // The leaf says so itself; if it can not, the root does later.
         bench.pass(.seconds(6))
         #expect(bench.progress.timedOut == 1)

@@ -47,6 +47,8 @@ private func job(_ batches: [(done: [Int], failed: [Int])], unordered: Bool = fa
         var machine = GatherMachine(claiming: try job([([0, 1, 2], [])]), elapsed: .zero, now: .zero)
         machine.open(now: .zero)
         for _ in 0..<4 { machine.ask(LeafID(1), node: "a", now: .zero) }
+        let first = try #require(machine.nextQueued(at: LeafID(1)))
+        machine.started(first, now: .zero)
         #expect(grants(&machine) == [3, 4, 5])
         #expect(machine.oldestAttempts(startedBy: .zero).map(\.shard) == [3])
         machine.fellSilent(LeafID(1), now: .zero)
@@ -62,13 +64,15 @@ private func job(_ batches: [(done: [Int], failed: [Int])], unordered: Bool = fa
         #expect(grants(&machine) == [])
     }
 
-    @Test func theShardOfASilentLeafIsHedged() {
+    @Test func theShardOfASilentLeafIsHedged() throws {
         var options = GatherOptions()
         options.hedge = .after(.seconds(10))
         var machine = GatherMachine(options: options, now: .zero)
         machine.addShard()
         machine.open(now: .zero)
         for leaf in [LeafID(1), LeafID(2)] { machine.ask(leaf, node: "n\(leaf.number)", now: .zero) }
+        let first = try #require(machine.nextQueued(at: LeafID(1)))
+        machine.started(first, now: .zero)
         machine.fellSilent(LeafID(1), now: .zero + .seconds(6))
         #expect(grants(&machine) == [0])
         machine.tick(now: .zero + .seconds(10))

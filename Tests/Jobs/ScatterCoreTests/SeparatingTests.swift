@@ -171,7 +171,7 @@ private final class Container {
         plan.addShard()
         plan.endInput(now: now)
         plan.open(now: now)
-        func ask(_ leaf: LeafID) { plan.ask(leaf, node: leaf.number < 3 ? "a" : "b", reportsStarts: true, now: now) }
+        func ask(_ leaf: LeafID) { plan.ask(leaf, node: leaf.number < 3 ? "a" : "b", now: now) }
         func given() -> ShardGrant? {
             plan.takeEffects().compactMap { if case .give(let grant) = $0 { grant } else { nil } }.first
         }

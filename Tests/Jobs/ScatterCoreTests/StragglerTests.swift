@@ -14,6 +14,7 @@ import Testing
         machine.open(now: .zero)
         for leaf in 1...4 { machine.ask(LeafID(UInt64(leaf)), node: "n\(leaf)", now: .zero) }
         let grants = machine.takeEffects().compactMap { if case .give(let grant) = $0 { grant } else { nil } }
+        for grant in grants { machine.started(grant.attempt, now: .zero) }
         for (grant, seconds) in zip(grants, finished) {
             machine.ended(grant.attempt, .exited(0), bytes: 0, now: .zero + .seconds(seconds))
         }
