@@ -179,8 +179,7 @@ let programs = inFolder(
             name: "NodePods",
             dependencies: [
                 "Model", "Wire", "Security", "EventLoop", "Transport", "Content", "Queues", "Scheduling", "ScatterJobs",
-                "Protocol", "NodeCore", "Client", "Replicas", "Images", "Pods", "PatternKit", "ScatterCore",
-                "NodeFiles", "PodCore",
+                "Protocol", "NodeCore", "Client", "Replicas", "Images", "Pods", "PatternKit", "NodeFiles", "PodCore",
             ]),
         .target(
             name: "Node",
@@ -208,7 +207,7 @@ let programs = inFolder(
             dependencies: [
                 "CPlatform", "Model", "Wire", "EventLoop", "Transport", "Scheduling", "ScatterJobs", "Protocol",
                 "Client", "Manifests", "PatternKit", "ScatterClient", "ScatterCore", "JobFiles", "ScatterGather",
-                "StandingServices", "API", "NodeFiles", "Node", "CommandKit",
+                "StandingServices", "API", "CommandKit",
                 .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]),
         .target(

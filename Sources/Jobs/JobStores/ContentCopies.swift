@@ -227,7 +227,7 @@ final class ContentCopies {
         let full = placed.failed.filter { $0.error.code == .tooLarge }
         if let refusal = full.map(\.error).min(by: { $0.message < $1.message }) {
             let wish = ContentRequest(.makeRoom, Blob(digest: digest, size: blob.size, holders: []), as: contentClass)
-            if holders.isEmpty, !isRepair, view.level >= FeatureLevel.contentSharing {
+            if holders.isEmpty, !isRepair {
                 try await announce(wish, to: full.map(\.node), copies: copies, for: job)
             } else if machine.deservesRoom(job.key) {
                 for (id, _) in full { await askForRoom(wish, on: id, owner: job.owner) }

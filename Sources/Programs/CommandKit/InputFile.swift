@@ -79,19 +79,6 @@ package final class InputFile: Sendable {
         }
     }
 
-    /// Reads up to `limit` bytes or slightly more, and tells whether that is the whole input.
-    package func readBeginning(_ loop: EventLoop, limit: Int) async throws(CoterieError) -> (
-        bytes: [UInt8], isWhole: Bool
-    ) {
-        var bytes: [UInt8] = []
-        while bytes.count <= limit {
-            let chunk = try await read(loop, limit: 64 << 10)
-            if chunk.isEmpty { return (bytes, true) }
-            bytes += chunk
-        }
-        return (bytes, false)
-    }
-
     private static func readOnce(_ descriptor: Int32, _ name: String, _ limit: Int) -> Result<[UInt8], CoterieError> {
         var failure: CoterieError?
         let bytes = [UInt8](unsafeUninitializedCapacity: limit) { buffer, count in

@@ -411,7 +411,7 @@ private struct Bench {
     func theEndDecidesTheExitCode(state: GatherState, successful: Int, deadline: Bool, code: Int32) {
         var progress = GatherProgress(total: 4, successful: successful)
         progress.failed = 4 - successful
-        let end = GatherEnd(state: state, progress: progress, resultBytes: 0, leafExit: 66, deadlinePassed: deadline)
+        let end = GatherEnd(state: state, progress: progress, leafExit: 66, deadlinePassed: deadline)
         #expect(end.exitCode() == code)
         if state == .failed { #expect(end.exitCode(propagate: true) == 66) }
         var broken = end

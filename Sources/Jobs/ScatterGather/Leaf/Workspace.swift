@@ -82,7 +82,8 @@ final class Workspace: @unchecked Sendable {
     /// Adds a file that is mounted into the leaf's pod. Call ``furnish()`` afterwards.
     func add(_ file: TreeFile) throws(CoterieError) {
         guard case .bytes(let bytes) = file.source else { return }
-        try writeShippedFile(file.entry.path, below: originals, isExecutable: file.entry.mode & 0o111 != 0, bytes)
+        try writeShippedFile(
+            file.entry.path, below: originals, isExecutable: file.entry.mode & 0o111 != 0, bytes, isFirst: true)
     }
 
     /// Takes the files of a plain job from the node's cache. Call ``furnish()`` afterwards.
@@ -245,8 +246,8 @@ final class Workspace: @unchecked Sendable {
     }
 }
 
-/// Writes a new file at a path that a manifest has chosen.
-private func writeShippedFile(_ path: String, below top: String, isExecutable: Bool, _ bytes: [UInt8])
+/// Writes a piece of a file whose path comes from a client.
+func writeShippedFile(_ path: String, below top: String, isExecutable: Bool, _ bytes: [UInt8], isFirst: Bool)
     throws(CoterieError)
 {
     guard isShippable(path) else { throw CoterieError(.badInput, "invalid name for a shipped file: \(path)") }
@@ -255,8 +256,9 @@ private func writeShippedFile(_ path: String, below top: String, isExecutable: B
         parent += "/" + name
         try makeDirectory(parent, mode: 0o755)
     }
+    if isFirst { unlink(top + "/" + path) }
     let file = open(
-        top + "/" + path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC | O_NOFOLLOW, isExecutable ? 0o755 : 0o644)
+        top + "/" + path, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC | O_NOFOLLOW, isExecutable ? 0o755 : 0o644)
     defer { if file >= 0 { close(file) } }
     guard file >= 0, writeAll(file, bytes) == nil else {
         throw writeFailure("cannot write the shipped file \(path)")
