@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from checkpointing_programs import PROGRAMS, Run
-from cluster import TIMEOUT, Client, until, workspace
+from cluster import Client, until, workspace
 from test_chains import ran, shell, stored
 
 #: Counts until the file `go` exists. It saves every $EVERY steps and after SIGTERM, and exits 65 for a torn or foreign state.
