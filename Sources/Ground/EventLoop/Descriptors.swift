@@ -60,3 +60,19 @@ package func openMemoryFile(named name: String) -> Int32 { coterie_memory_file(n
 
 /// Whether the open file is on NFS or SMB.
 package func isOnFileServer(_ descriptor: Int32) -> Bool { coterie_is_on_file_server(descriptor) != 0 }
+
+/// At most `limit` bytes of the file; empty if it does not exist.
+package func readPrefix(ofFile path: String, limit: Int) -> [UInt8] {
+    let descriptor = open(path, O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK)
+    guard descriptor >= 0 else { return [] }
+    defer { close(descriptor) }
+    var bytes: [UInt8] = []
+    var chunk = [UInt8](repeating: 0, count: min(limit, 65_536))
+    while bytes.count < limit {
+        let n = chunk.withUnsafeMutableBytes { Glibc.read(descriptor, $0.baseAddress, $0.count) }
+        if n < 0 && errno == EINTR { continue }
+        guard n > 0 else { break }
+        bytes.append(contentsOf: chunk[..<n])
+    }
+    return bytes
+}

@@ -11,7 +11,7 @@ final class KillWatch {
     private static let hasOwnCgroup: Bool = environmentVariable(ContainerSpec.ownCgroupVariable) != nil
     private static let lookInterval: TimeSpan = .milliseconds(100)
     /// The kernel kills the largest process. Small ones end all the time, so their end is no sign.
-    private static let largeKibibytes: Int = 64 << 10
+    private static let largeBytes: Int = 64 << 20
 
     private let memory: MemoryWatch = MemoryWatch()
     private let timer: LoopTimer
@@ -28,7 +28,7 @@ final class KillWatch {
         guard !KillWatch.hasOwnCgroup, MemoryWatch.isCounting else { return }
         timer.start(every: KillWatch.lookInterval) { [weak self] in
             let found: [Int32] = ProcessTree.family(of: command).dropFirst().filter {
-                ProcessTree.status("VmRSS", of: $0).flatMap { Int($0) } ?? 0 >= KillWatch.largeKibibytes
+                ProcessStatus(of: $0).bytes("VmRSS") ?? 0 >= KillWatch.largeBytes
             }
             // The count is read after the sizes, so that a kill between the two is compared with the earlier sizes.
             self?.readKills()
@@ -71,7 +71,8 @@ final class KillWatch {
 
     /// A killed process has the signal pending until it runs again, and then gives up its memory.
     private static func isDying(_ id: Int32) -> Bool {
-        let pending: UInt64 = ProcessTree.status("ShdPnd", of: id).flatMap { UInt64($0, radix: 16) } ?? 0
-        return pending & 1 << UInt64(SIGKILL - 1) != 0 || ProcessTree.status("VmRSS", of: id) == nil
+        let status: ProcessStatus = ProcessStatus(of: id)
+        let pending: UInt64 = status["ShdPnd"].flatMap { UInt64($0, radix: 16) } ?? 0
+        return pending & 1 << UInt64(SIGKILL - 1) != 0 || status["VmRSS"] == nil
     }
 }

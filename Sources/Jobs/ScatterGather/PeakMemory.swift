@@ -34,7 +34,7 @@ final class PeakMemory {
 
     private func sample(_ command: Int32) {
         for id in ProcessTree.family(of: command) {
-            sampled = max(sampled, (ProcessTree.status("VmHWM", of: id).flatMap { Int($0) } ?? 0) << 10)
+            sampled = max(sampled, ProcessStatus(of: id).bytes("VmHWM") ?? 0)
         }
     }
 }

@@ -1,20 +1,15 @@
 // Removes what a failed command has left in a leaf's `/dev/shm`. Those files count towards the leaf's memory, and a
 // killed program cannot remove them, so the leaf's next commands would run out of memory.
+import EventLoop
 import Glibc
 import Model
-import Transport
 
 struct SharedMemoryWatch {
     private static let directory: String = "/dev/shm"
     /// Up to this much stays, because commands may keep small state there between attempts.
     private static let harmlessBytes: UInt64 = 64 << 20
-    /// Whether the directory is the one that `coterie-init` has made for a leaf, and not a volume or the host's. A later
-    /// line of the table covers earlier ones.
-    private static let isOwn: Bool = {
-        let table = String(decoding: (try? readFile("/proc/self/mounts", limit: 16 << 20)) ?? [], as: UTF8.self)
-        let mount: Substring? = table.split(separator: "\n").last { $0.contains(" \(directory) ") }
-        return mount?.hasPrefix("coterie-shm ") ?? false
-    }()
+    /// Whether the directory is the one that `coterie-init` has made for a leaf, and not a volume or the host's.
+    private static let isOwn: Bool = MountEntry.all().last { $0.point == directory }?.source == "coterie-shm"
 
     private let earlier: [RawPath]?
 

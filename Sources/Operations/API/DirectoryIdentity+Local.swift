@@ -3,7 +3,6 @@
 import EventLoop
 import Glibc
 import Model
-import Transport
 
 extension DirectoryIdentity {
     /// Sets the directory's ctime to now, so that it is later than the ctime of any copy. Returns false if this user
@@ -27,11 +26,7 @@ extension DirectoryIdentity {
 
 extension SubmitRequest {
     /// The umask of this process. umask(2) could read it only by changing it, which would affect other threads.
-    private static var ownUmask: UInt16? {
-        let status: String = String(decoding: (try? readFile("/proc/self/status", limit: 1 << 20)) ?? [], as: UTF8.self)
-        let line: Substring? = status.split(separator: "\n").first { $0.hasPrefix("Umask:") }
-        return line.flatMap { UInt16($0.suffix(4), radix: 8) }
-    }
+    private static var ownUmask: UInt16? { ProcessStatus()["Umask"].flatMap { UInt16($0, radix: 8) } }
 
     /// Records the identity of the job's shared directory (`here`) on this host, so that nodes can check that they see
     /// the same one. A manifest may name a directory that only the nodes have; it then gets no identity. Also records

@@ -25,15 +25,6 @@ package struct ProcessTree {
         self.began = began
     }
 
-    private struct Process {
-        var id: Int32
-        var parent: Int32
-        var group: Int32
-        var session: Int32
-        /// The process's start time, in clock ticks since the boot.
-        var start: UInt64
-    }
-
     /// Kills all processes of the tree, including those that it starts meanwhile. True if none is left.
     package func kill() -> Bool {
         // Kill the process group at once, before the slower search.
@@ -60,15 +51,15 @@ package struct ProcessTree {
     /// All living processes of the tree. Zombies do not count.
     package func members() -> [Int32] {
         let own = getpid()
-        let processes: [Process] = (successors() ?? ProcessTree.allProcesses()).filter { $0.id != own }
+        let processes: [ProcessStat] = (successors() ?? ProcessTree.allProcesses()).filter { $0.id != own }
         guard !processes.isEmpty else { return [] }
         // Reading a process's environment is slow and may block. Skip processes older than this process, which cannot
         // have the mark.
-        let ownStart: UInt64 = ProcessTree.process(own)?.start ?? 0
+        let ownStart: UInt64 = ProcessTree.process(own)?.startTicks ?? 0
         var found = Set<Int32>()
         for process in processes
         where process.session == leader || process.group == leader || process.id == leader
-            || process.start >= ownStart && isMarked(process.id) && claimsDetached(process.id)
+            || process.startTicks >= ownStart && isMarked(process.id) && claimsDetached(process.id)
         {
             found.insert(process.id)
         }
@@ -103,27 +94,10 @@ package struct ProcessTree {
         let (processLimit, threadLimit): (Int, Int) = (256, 16)
         var (found, next): ([Int32], Int) = ([id], 0)
         while next < min(found.count, processLimit) {
-            let tasks: String = "/proc/\(found[next])/task"
-            for thread in listDirectory(Array(tasks.utf8CString), limit: threadLimit) ?? [] {
-                found += readPrefix(ofFile: "\(tasks)/\(thread.name)/children", limit: 4_096).split(separator: 32)
-                    .compactMap { Int32(String(decoding: $0, as: UTF8.self)) }
-            }
+            found += childProcesses(of: found[next], threadLimit: threadLimit)
             next += 1
         }
         return Array(found.prefix(processLimit))
-    }
-
-    /// The first word of a field of `/proc/ID/status`, such as `VmRSS`; nil if the field or the process is gone.
-    package static func status(_ field: String, of id: Int32) -> String? {
-        let key: String = "\n\(field):"
-        let text: [UInt8] = readPrefix(ofFile: "/proc/\(id)/status", limit: 16 << 10) + [0]
-        return text.withUnsafeBytes { bytes -> String? in
-            guard let start = bytes.bindMemory(to: CChar.self).baseAddress, let found = strstr(start, key) else {
-                return nil
-            }
-            let rest: ArraySlice<UInt8> = text[(UnsafePointer(found) - start + key.utf8.count)...]
-            return String(decoding: rest.drop { $0 <= 32 }.prefix { $0 > 32 }, as: UTF8.self)
-        }
     }
 
     /// Whether a process of the ``family(of:)`` has this process's open file open for writing.
@@ -140,17 +114,17 @@ package struct ProcessTree {
     }
 
     /// When the process started, in clock ticks since the boot.
-    package static func startTicks(of id: Int32) -> UInt64? { process(id)?.start }
+    package static func startTicks(of id: Int32) -> UInt64? { process(id)?.startTicks }
 
-    private static func allProcesses() -> [Process] {
+    private static func allProcesses() -> [ProcessStat] {
         directoryEntries("/proc").compactMap { Int32($0).flatMap(process) }
     }
 
     /// The leader and all processes with higher ids, which the kernel assigns in order. Nil if there are too many ids
     /// to check, or if the ids may have wrapped around.
-    private func successors() -> [Process]? {
+    private func successors() -> [ProcessStat]? {
         guard leader > 1, let began, .now - began < .seconds(1) else { return nil }
-        var (found, next): ([Process], Int32) = ([], leader)
+        var (found, next): ([ProcessStat], Int32) = ([], leader)
         // Repeat until no new id appears, because a process may start another one and exit during the search.
         while true {
             let digits: [UInt8] = readPrefix(ofFile: "/proc/sys/kernel/ns_last_pid", limit: 16)
@@ -176,19 +150,7 @@ package struct ProcessTree {
     }
 
     /// Nil if the process has ended or is a zombie.
-    private static func process(_ id: Int32) -> Process? {
-        let bytes = readPrefix(ofFile: "/proc/\(id)/stat", limit: 4_096)
-        // The process name stands in parentheses and may contain any character.
-        guard let close = bytes.lastIndex(of: 0x29) else { return nil }
-        let fields = bytes[(close + 1)...].split(separator: 32, maxSplits: 20).prefix(20).map {
-            String(decoding: $0, as: UTF8.self)
-        }
-        guard fields.count == 20, fields[0] != "Z", fields[0] != "X", let parent = Int32(fields[1]),
-            let group = Int32(fields[2]),
-            let session = Int32(fields[3]), let start = UInt64(fields[19])
-        else { return nil }
-        return Process(id: id, parent: parent, group: group, session: session, start: start)
-    }
+    private static func process(_ id: Int32) -> ProcessStat? { ProcessStat(of: id).flatMap { $0.isAlive ? $0 : nil } }
 
     /// A process in the middle of `exec` shows neither arguments nor variables, so this waits briefly for it.
     private static func environment(of id: Int32) -> [UInt8] {

@@ -23,9 +23,6 @@ extension Agent {
         let cpu =
             Double(usage.ru_utime.tv_sec + usage.ru_stime.tv_sec) + Double(
                 usage.ru_utime.tv_usec + usage.ru_stime.tv_usec) / 1e6
-        // The second number of statm is the number of resident pages.
-        let statm = (try? readFile("/proc/self/statm", limit: 4_096)).map { String(decoding: $0, as: UTF8.self) } ?? ""
-        let pages = statm.split(separator: " ").dropFirst().first.flatMap { Int64($0) } ?? 0
         var descriptors = rlimit()
         getrlimit(__rlimit_resource_t(RLIMIT_NOFILE.rawValue), &descriptors)
         var disk = statvfs()
@@ -35,7 +32,7 @@ extension Agent {
             "connections": JSONValue(clients.connectionCount), "refusedDatagrams": JSONValue(refusedDatagrams),
             "refusedConnections": JSONValue(clients.refused), "droppedFrames": JSONValue(peers.dropped),
             "droppedDatagrams": JSONValue(socket.dropped),
-            "residentBytes": JSONValue(pages * Int64(sysconf(Int32(_SC_PAGESIZE)))), "cpuSeconds": .double(cpu),
+            "residentBytes": JSONValue(ProcessStatus().bytes("VmRSS") ?? 0), "cpuSeconds": .double(cpu),
             "startedSeconds": .double(startedSeconds), "openDescriptors": JSONValue(openDescriptors),
             "descriptorLimit": JSONValue(UInt64(descriptors.rlim_cur)),
             "diskFreeBytes": hasDisk ? JSONValue(UInt64(disk.f_bavail) * UInt64(disk.f_frsize)) : .null,

@@ -77,11 +77,8 @@ package enum HostTrial {
     /// Checks, without starting a pod, for known reasons why pods with an image cannot keep their files in this
     /// directory. Returns the reason, or nil if none is found. The directory must exist.
     private static func knownImageBlocker(in directory: String) -> String? {
-        func text(_ path: String) -> String {
-            String(decoding: (try? readFile(path, limit: 4 << 20)) ?? [], as: UTF8.self)
-        }
         guard geteuid() == 0 || SubordinateUsers.first != nil else { return SubordinateUsers.remedy }
-        let release = text("/proc/sys/kernel/osrelease").prefix { !$0.isNewline }
+        let release = (textFile("/proc/sys/kernel/osrelease") ?? "").prefix { !$0.isNewline }
         // Only an agent that runs as root needs idmapped mounts for image layers, and so Linux 5.19.
         if geteuid() == 0,
             release.split(separator: ".").prefix(2).compactMap({ Int($0) }).lexicographicallyPrecedes([5, 19])
@@ -92,9 +89,7 @@ package enum HostTrial {
         guard stat(directory, &info) == 0 else { return nil }
         // The encoding of device numbers in Linux.
         let device = "\(info.st_dev >> 8 & 0xFFF):\(info.st_dev & 0xFF | info.st_dev >> 12 & 0xFFF00)"
-        let isOverlay = text("/proc/self/mountinfo").split(separator: "\n").contains {
-            $0.split(separator: " ").dropFirst(2).first == device[...] && $0.contains(" - overlay ")
-        }
+        let isOverlay: Bool = MountEntry.all().contains { $0.device == device && $0.type == "overlay" }
         return isOverlay
             ? "\(directory) is on overlayfs (choose another directory with --data DIR)" : nil
     }

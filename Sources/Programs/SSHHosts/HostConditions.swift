@@ -7,19 +7,17 @@ import NodeFiles
 import Pods
 
 enum HostConditions {
-    private static let memoryFileSystems: Set<Substring> = ["tmpfs", "ramfs"]
-    private static let networkFileSystems: Set<Substring> = [
+    private static let memoryFileSystems: Set<String> = ["tmpfs", "ramfs"]
+    private static let networkFileSystems: Set<String> = [
         "nfs", "nfs4", "cifs", "smb3", "lustre", "gpfs", "beegfs", "ceph", "afs", "fuse.sshfs", "fuse.glusterfs",
     ]
 
     /// Why the directory is no good place for a node's data; nil if it is.
     static func unfitDisk(_ directory: String) -> String? {
         let path: String = (realPath(directory) ?? directory) + "/"
-        // Each line is DEVICE POINT TYPE …. Take the last match, because a later mount covers earlier ones.
-        let mount: [Substring]? = lines(of: "/proc/self/mounts").map { $0.split(separator: " ") }.last {
-            $0.count > 2 && ($0[1] == "/" || path.hasPrefix($0[1].replacing("\\040", with: " ") + "/"))
-        }
-        guard let type = mount?[2] else { return nil }
+        // Take the last match, because a later mount covers earlier ones.
+        let mount: MountEntry? = MountEntry.all().last { $0.point == "/" || path.hasPrefix($0.point + "/") }
+        guard let type = mount?.type else { return nil }
         if memoryFileSystems.contains(type) { return "\(directory) is on \(type), which does not survive a reboot" }
         return networkFileSystems.contains(type) ? "\(directory) is on \(type), which is no local disk" : nil
     }

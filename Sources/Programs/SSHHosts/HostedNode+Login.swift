@@ -46,9 +46,6 @@ extension HostedNode {
     /// - Parameter name: the user's name for the cluster.
     func loginNotes(name: String) throws(CoterieError) -> [String] {
         func listed(_ names: [String]) -> String { names.map(shellQuoted).joined(separator: " ") }
-        func groups(of process: String) -> Substring? {
-            textFile("/proc/\(process)/status")?.split(separator: "\n").first { $0.hasPrefix("Groups:") }
-        }
         let session: SessionVariables = try SessionVariables()
         var notes: [String] = []
         let changed: [String] = try loginChanges()
@@ -65,7 +62,9 @@ extension HostedNode {
         if !session.undecodable.isEmpty {
             notes.append("jobs do not get these variables, which are not UTF-8: \(listed(session.undecodable))")
         }
-        if let agent = NodeProcess.running(in: data), let own = groups(of: "\(agent)"), own != groups(of: "self") {
+        if let agent = NodeProcess.running(in: data), let groups = ProcessStatus(of: agent)["Groups"],
+            groups != ProcessStatus()["Groups"]
+        {
             notes.append(
                 "your groups have changed, but jobs have those of the running node (first run: coterie down \(name))")
         }

@@ -2,9 +2,9 @@
 // the files that a job's setup command creates are cached for other leaves. The cache cannot include files in these
 // mounts, so the setup must not change them. The node checks the pod's directories on disk, but cannot see these
 // mounts, so the leaf checks them.
+import EventLoop
 import Glibc
 import Model
-import Transport
 
 struct MemoryFiles: Sendable {
     private static let entryLimit = 100_000
@@ -17,26 +17,15 @@ struct MemoryFiles: Sendable {
     init() {
         // The mounts of a plain job are the host's.
         guard !PlainContainer.isCurrent else { return }
-        let mounts: [(point: String, isWritableMemory: Bool)] = MemoryFiles.mounts()
+        let mounts: [MountEntry] = MountEntry.all().filter { $0.point != "/" }
         let points: Set<RawPath> = Set(mounts.map { RawPath($0.point) })
-        var pending: [RawPath] = mounts.filter { $0.isWritableMemory && !$0.point.hasPrefix("/run/coterie/") }
-            .map { RawPath($0.point) }
+        var pending: [RawPath] = mounts.filter { $0.type == "tmpfs" && $0.isWritable }
+            .filter { !$0.point.hasPrefix("/run/coterie/") }.map { RawPath($0.point) }
         while let path = pending.popLast(), let count = changes?.count {
             guard let stamp = PathStatus(path), stamp.kind != S_IFCHR else { continue }
             changes?[path] = stamp.isDirectory ? 0 : stamp.changed
             if stamp.isDirectory { pending += path.entries().map { path / $0 }.filter { !points.contains($0) } }
             if count >= MemoryFiles.entryLimit { changes = nil }
-        }
-    }
-
-    /// All mounts except `/`. Each line of `mountinfo` is `36 35 98:0 ROOT POINT OPTIONS … - TYPE SOURCE SUPEROPTIONS`.
-    static func mounts() -> [(point: String, isWritableMemory: Bool)] {
-        let table = String(decoding: (try? readFile("/proc/self/mountinfo", limit: 16 << 20)) ?? [], as: UTF8.self)
-        return table.split(separator: "\n").compactMap { line in
-            let fields: [Substring] = line.split(separator: " ")
-            guard fields.count > 6, fields[4] != "/" else { return nil }
-            let type: Substring? = fields.drop { $0 != "-" }.dropFirst().first
-            return (String(fields[4]).replacing("\\040", with: " "), type == "tmpfs" && fields[5].hasPrefix("rw"))
         }
     }
 

@@ -25,7 +25,7 @@ enum PrivateDirectories {
     {
         guard let own = environmentVariable(ContainerSpec.ownDirectoryVariable).flatMap(realPath) else { return [] }
         let foreign: [String] =
-            MemoryFiles.mounts().map(\.point).filter { $0 != own && isWithin($0, own) }
+            MountEntry.all().map(\.point).filter { $0 != own && isWithin($0, own) }
             + spared.compactMap(realPath)
         let named: [String] = ["HOME", "TMPDIR"].compactMap { variables[$0] ?? CommandProcess.inherited[$0] }
         let usable: Set<String> = Set((["/tmp", "/var/tmp"] + named).compactMap(realPath)).filter { path in

@@ -64,11 +64,7 @@ struct SupervisedCommands {
 
     /// Leaves out mapped files, which the kernel can reclaim.
     private static func bytes(of process: Int32) -> (own: Int, shared: Int) {
-        let words: [ArraySlice<UInt8>] = readPrefix(ofFile: "/proc/\(process)/status", limit: 4_096).split { $0 <= 32 }
-        func size(_ name: String) -> Int {
-            let digits: ArraySlice<UInt8>? = words.drop { !$0.elementsEqual(name.utf8) }.dropFirst().first
-            return (digits.flatMap { Int(String(decoding: $0, as: UTF8.self)) } ?? 0) << 10
-        }
-        return (size("RssAnon:"), size("RssShmem:"))
+        let status: ProcessStatus = ProcessStatus(of: process)
+        return (status.bytes("RssAnon") ?? 0, status.bytes("RssShmem") ?? 0)
     }
 }
