@@ -5,7 +5,7 @@ import Model
 struct SeedAddress: Hashable, Sendable {
     var address: SocketAddress
     var nextTry: MonotonicTime
-    var wait: TimeSpan
+    var backOff: BackOff
     /// Short id (the first 64 bits of the id) of the node that last answered at this address.
     var answeredBy: UInt64?
     /// The address is the one that this node announces as its own, so it is not tried.
@@ -36,15 +36,15 @@ extension Membership {
         for address in addresses where !address.isUnspecified {
             if let index = seeds.firstIndex(where: { $0.address == address }) {
                 seeds[index].nextTry = now
-                seeds[index].wait = options.seedRetry
+                seeds[index].backOff.reset()
             } else {
                 // The name of a seed can stand for ever new addresses, so an older address makes room.
                 if seeds.count == Membership.seedLimit {
                     guard let old = seeds.firstIndex(where: { !addresses.contains($0.address) }) else { continue }
                     seeds.remove(at: old)
                 }
-                seeds.append(
-                    SeedAddress(address: address, nextTry: now, wait: options.seedRetry, isMe: address == me.address))
+                let backOff: BackOff = BackOff(first: options.seedRetry, longest: options.seedRetryCeiling)
+                seeds.append(SeedAddress(address: address, nextTry: now, backOff: backOff, isMe: address == me.address))
             }
         }
         for index in seeds.indices where seeds[index].isMe { seeds[index].nextTry = .distantFuture }
@@ -60,14 +60,13 @@ extension Membership {
                 $0.member.state.isPresent && ($0.member.address == seed.address || $0.short == seed.answeredBy)
             }
             if isHere {
-                seeds[index].wait = options.seedRetry
+                seeds[index].backOff.reset()
                 seeds[index].nextTry = now + options.seedRetryCeiling
                 continue
             }
-            let wait = min(seed.wait, options.seedRetryCeiling)
+            let wait: TimeSpan = seeds[index].backOff.next()
             // 75 to 125 percent of the delay, so that nodes that started together do not keep sending together.
             seeds[index].nextTry = now + wait * 3 / 4 + random(below: wait / 2)
-            seeds[index].wait = min(wait * 2, options.seedRetryCeiling)
             ping(0, at: seed.address, purpose: .seed, timeout: options.probeInterval, now: now)
         }
     }

@@ -1,19 +1,23 @@
 /// Exponential back-off: starts with `first` and doubles after each failure, up to `longest`. A random part of up to a
 /// half is subtracted from each delay, so that many clients of one server do not return at the same moment.
-public struct BackOff: Sendable {
+public struct BackOff: Hashable, Sendable {
     private let first: TimeSpan
     private let longest: TimeSpan
-    private var failures = 0
+    /// How many delays were handed out since the last reset.
+    package private(set) var failures: Int = 0
 
     public init(first: TimeSpan, longest: TimeSpan) {
         self.first = first
         self.longest = longest
     }
 
+    /// The delay after so many earlier failures, for a caller that counts them itself.
+    package func delay(afterFailures count: Int) -> TimeSpan { min(first * (1 << min(max(count, 0), 62)), longest) }
+
     /// The next delay without the random part, for retries that do not compete with others.
     package mutating func next() -> TimeSpan {
         defer { failures += 1 }
-        return min(first * (1 << min(failures, 16)), longest)
+        return delay(afterFailures: failures)
     }
 
     public mutating func next(using generator: inout SeededGenerator) -> TimeSpan {

@@ -29,7 +29,7 @@ extension GatherMachine {
     /// The delay before a retry. The first retry has no delay, because it prefers another leaf anyway.
     func backOff(failures: Int) -> TimeSpan {
         guard failures > 1 else { return .zero }
-        return min(options.firstBackOff * (1 << min(failures - 2, 16)), options.longestBackOff)
+        return BackOff(first: options.firstBackOff, longest: options.longestBackOff).delay(afterFailures: failures - 2)
     }
 
     mutating func takeRetry(for leaf: LeafID, _ now: MonotonicTime) -> Int? {

@@ -7,18 +7,16 @@ import Model
 import PatternKit
 
 final class PeakMemory {
-    private static let firstDelay: TimeSpan = .milliseconds(20)
-    private static let longestDelay: TimeSpan = .seconds(2)
-
     private let timer: LoopTimer
+    private var delays: BackOff = BackOff(first: .milliseconds(20), longest: .seconds(2))
     private var sampled: Int = 0
 
     init(loop: EventLoop) { timer = LoopTimer(loop: loop) }
 
-    func start(command: Int32, after delay: TimeSpan = PeakMemory.firstDelay) {
-        timer.start(after: delay) { [weak self] in
+    func start(command: Int32) {
+        timer.start(after: delays.next()) { [weak self] in
             self?.sample(command)
-            self?.start(command: command, after: min(delay + delay, PeakMemory.longestDelay))
+            self?.start(command: command)
         }
     }
 

@@ -22,7 +22,7 @@ final class AdapterGroup {
     /// `setAsideInRow` counts the records that were moved to the `.failed` file because the `--filter` command fails on
     /// them. `stalls` counts the batches that were given up. Both are reset when the filter accepts a record.
     var setAsideInRow: Int = 0
-    var stalls: Int = 0
+    var stalls: BackOff = BackOff(first: .seconds(1), longest: .seconds(60))
 
     init(name: String, path: String) {
         self.name = name

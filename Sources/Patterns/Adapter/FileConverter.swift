@@ -22,7 +22,7 @@ final class FileConverter: AdapterEngine {
         let since: MonotonicTime
         /// Do not convert the file before this time, because it has just changed, or the last attempt failed.
         var due: MonotonicTime
-        var failures: Int = 0
+        var backOff: BackOff = BackOff(first: .seconds(1), longest: .seconds(60))
         var saidWaiting: Bool = false
     }
 
@@ -143,14 +143,14 @@ final class FileConverter: AdapterEngine {
         let isRenamed: Bool = file.identity != candidate.input.identity && file.stamp.changed > file.stamp.modified
         let waited: TimeSpan = loop.now - candidate.since
         let isDue: Bool = stopping != nil || (isRenamed && file.stamp.size > 0 && waited >= options.settle)
-        if !isDue, candidate.due > loop.now, candidate.due != .distantFuture, candidate.failures == 0,
+        if !isDue, candidate.due > loop.now, candidate.due != .distantFuture, candidate.backOff.failures == 0,
             waited > options.settle * 10
         {
             explainWait(&candidate, "it keeps changing; if it is whole between the changes, lower --settle")
         }
         candidate.input = file
         candidate.due = isDue ? loop.now : loop.now + options.settle
-        candidate.failures = 0
+        candidate.backOff.reset()
     }
 
     private func explainWait(_ candidate: inout Candidate, _ why: String) {
@@ -293,14 +293,13 @@ final class FileConverter: AdapterEngine {
         let problem: String = "adapter: \(input.path) is not converted: \(why)"
         findings.set(fault: "\(input.path): \(why)", of: input.name)
         // Count each version of a file once, however often it is tried.
-        findings.account.fail("\(input.path): \(why)", count: candidate.failures == 0 ? 1 : 0)
+        findings.account.fail("\(input.path): \(why)", count: candidate.backOff.failures == 0 ? 1 : 0)
         guard stopping == nil else {
             isComplete = false
             candidates[input.name] = nil
             return report(problem)
         }
-        let delay: TimeSpan = min(TimeSpan.seconds(1) * (1 << min(candidate.failures, 6)), .seconds(60))
-        candidate.failures += 1
+        let delay: TimeSpan = candidate.backOff.next()
         candidate.due = isLasting ? .distantFuture : loop.now + delay
         candidates[input.name] = candidate
         report(problem + (isLasting ? "; its output stays as it is" : "; tried again in \(delay)"))

@@ -127,7 +127,7 @@ final class FilterSession {
         case .answered(let lines):
             history.accepted = batch.records[piece.upperBound - 1].text
             group.setAsideInRow = 0
-            group.stalls = 0
+            group.stalls.reset()
             advance(appending: lines, isSetAside: false)
         }
     }
@@ -188,7 +188,9 @@ final class FilterSession {
         guard var batch, let piece = batch.pieces.last else { return }
         let record: Record = batch.records[piece.lowerBound]
         let path: String = batch.input.file.path
-        if batch.failure == nil && group.stalls == 0 { inputs.tell("\(path): the filter \(why); started again") }
+        if batch.failure == nil && group.stalls.failures == 0 {
+            inputs.tell("\(path): the filter \(why); started again")
+        }
         if quit { batch.needsAllAnswers = true }
         if batch.witnesses == nil { batch.failure = why }
         var pause: TimeSpan = .zero
@@ -248,8 +250,7 @@ final class FilterSession {
         batch?.input.rewind()
         batch = nil
         hasFailed = true
-        let delay: TimeSpan = min(TimeSpan.seconds(1) * (1 << min(group.stalls, 6)), .seconds(60))
-        group.stalls += 1
+        let delay: TimeSpan = group.stalls.next()
         group.retryAt = inputs.isFinishing ? .distantFuture : loop.now + delay
         inputs.tell(error: problem + (inputs.isFinishing ? "" : "; tried again in \(delay)"))
     }

@@ -6,7 +6,7 @@ import Model
 
 package final class TreeStop {
     /// The pause between two searches for the tree's processes grows, because a search reads all of `/proc`.
-    private static let pauses: ClosedRange<TimeSpan> = .milliseconds(2) ... .milliseconds(200)
+    private static let pauses: BackOff = BackOff(first: .milliseconds(2), longest: .milliseconds(200))
     /// How long killed processes may take to vanish. Releasing much memory or a GPU takes seconds, but a process that
     /// hangs in the kernel must not hold up its successors for ever.
     private static let dyingTime: TimeSpan = .seconds(10)
@@ -29,10 +29,9 @@ package final class TreeStop {
     /// Calls `then` when the other processes have ended too. Call it once, after the command's own process has ended.
     package func awaitRest(then: @escaping () -> Void) {
         loop.spawn { [self] in
-            var pause: TimeSpan = TreeStop.pauses.lowerBound
+            var pauses: BackOff = TreeStop.pauses
             while loop.now < killsAt + TreeStop.dyingTime, !tree.members().isEmpty {
-                await loop.sleep(pause)
-                pause = min(pause * 2, TreeStop.pauses.upperBound)
+                await loop.sleep(pauses.next())
             }
             timer.close()
             then()

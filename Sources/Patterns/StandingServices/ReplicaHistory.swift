@@ -14,15 +14,13 @@ struct ReplicaHistory {
     }
 
     private struct Trouble {
-        var failures: Int = 0
+        var backOff: BackOff = BackOff(first: ReplicaHistory.shortestPause, longest: ReplicaHistory.longestPause)
         var slowAnswers: Int = 0
         var avoidedUntil: MonotonicTime = .zero
     }
 
     private static let shortestPause: TimeSpan = .seconds(1)
     private static let longestPause: TimeSpan = .seconds(30)
-    /// How often the pause after consecutive failures doubles. That is enough to reach ``longestPause``.
-    private static let doublings: Int = 5
     /// An answer is slow if it takes longer than `slowFactor` times the usual time of another replica, plus
     /// `slowMargin`.
     private static let slowFactor: Int = 4
@@ -47,16 +45,14 @@ struct ReplicaHistory {
     /// The replica's health for each shard for which it is not `well`.
     func shardHealth(of replica: Int, now: MonotonicTime) -> [Int: Health] {
         troubles[replica].compactMapValues { trouble in
-            if now < trouble.avoidedUntil { return trouble.failures > 0 ? .failing : .slow }
-            return trouble.failures > 0 ? .onTrial : nil
+            if now < trouble.avoidedUntil { return trouble.backOff.failures > 0 ? .failing : .slow }
+            return trouble.backOff.failures > 0 ? .onTrial : nil
         }
     }
 
     mutating func failed(shard: Int, on replica: Int, now: MonotonicTime) {
         var trouble: Trouble = troubles[replica][shard] ?? Trouble()
-        let pause: TimeSpan = ReplicaHistory.shortestPause * (1 << min(trouble.failures, ReplicaHistory.doublings))
-        trouble.failures += 1
-        trouble.avoidedUntil = now + min(pause, ReplicaHistory.longestPause)
+        trouble.avoidedUntil = now + trouble.backOff.next()
         troubles[replica][shard] = trouble
     }
 

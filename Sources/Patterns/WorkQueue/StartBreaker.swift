@@ -13,13 +13,13 @@ struct StartBreaker {
     }
 
     static let streak = 3
-    private static let longestPause = TimeSpan.seconds(10)
     private static let remembered = 4_096
 
     /// The jobs that could not start since the last successful start, and when the first of them failed.
     private var failed: Set<UInt64> = []
     private var since = MonotonicTime.zero
     private var failedEarlier: Set<UInt64> = []
+    private var backOff: BackOff = BackOff(first: .seconds(1), longest: .seconds(10))
     private var lastPause = TimeSpan.zero
     private(set) var isOpen = false
 
@@ -41,13 +41,14 @@ struct StartBreaker {
         if failedEarlier.count > StartBreaker.remembered { failedEarlier = [] }
         failedEarlier.formUnion(failed)
         failed = []
+        backOff.reset()
         lastPause = .zero
         isOpen = false
         return true
     }
 
     mutating func nextPause() -> TimeSpan {
-        lastPause = min(max(lastPause * 2, .seconds(1)), StartBreaker.longestPause)
+        lastPause = backOff.next()
         return lastPause
     }
 

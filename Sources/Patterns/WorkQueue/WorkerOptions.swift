@@ -61,8 +61,6 @@ public struct WorkerOptions: Sendable {
 
     /// The delay of a failed item that has been reserved `reserves` times.
     func delay(reserves: UInt32) -> TimeSpan {
-        var delay = firstDelay
-        for _ in 1..<max(min(Int(reserves), 32), 1) where delay < longestDelay { delay = delay * 2 }
-        return min(delay, longestDelay)
+        BackOff(first: firstDelay, longest: longestDelay).delay(afterFailures: Int(reserves) - 1)
     }
 }

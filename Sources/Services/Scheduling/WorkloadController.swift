@@ -182,10 +182,8 @@ public struct WorkloadController: Sendable {
     private mutating func pause(
         _ workload: WorkloadRecord, _ step: WorkloadStep, _ scheduling: SchedulingMachine, now: MonotonicTime
     ) {
-        var pause = WorkloadController.replacementPause
-        if let failures = workload.job?.failures {
-            pause = min(pause * (1 << min(max(0, failures - 1), 6)), WorkloadController.longestPause)
-        }
+        let pause: TimeSpan = BackOff(first: Self.replacementPause, longest: Self.longestPause)
+            .delay(afterFailures: (workload.job?.failures ?? 0) - 1)
         for name in step.deletes where scheduling.pod(named: name)?.status.phase.isTerminal ?? false {
             pausedUntil[name] = now + pause
         }

@@ -76,6 +76,12 @@ private enum ByValue: HeapOrder {
         #expect(backOff.next(using: &generator) <= .milliseconds(100))
     }
 
+    @Test func theDelayIsKnownForAnyCountOfFailures() {
+        let backOff = BackOff(first: .milliseconds(1), longest: .seconds(300))
+        let delays = [-1, 0, 1, 18, 19, 64, .max].map { backOff.delay(afterFailures: $0).milliseconds }
+        #expect(delays == [1, 1, 2, 262_144, 300_000, 300_000, 300_000])
+    }
+
     @Test func hexadecimalNumbersConsistOfDigits() {
         #expect(hexadecimal(0xAB) == "00000000000000ab")
         #expect(hexadecimal([0, 0x1F, 0xFF]) == "001fff")

@@ -6,8 +6,6 @@ import Model
 struct ReplicaCheck {
     /// How long a result is trusted. A replica can be told to follow another master without closing its connections.
     private static let lifetime: TimeSpan = .seconds(5)
-    private static let shortestPause: TimeSpan = .milliseconds(4)
-    private static let longestPause: TimeSpan = .milliseconds(64)
 
     /// The result of the last check; nil if it gave none.
     private var position: ReplicationPosition?
@@ -15,6 +13,7 @@ struct ReplicaCheck {
     /// The replication position that the latest unanswered check is meant to confirm.
     private var awaited: ReplicationPosition?
     private var pause: TimeSpan = .zero
+    private var backOff: BackOff = BackOff(first: .milliseconds(4), longest: .milliseconds(64))
     /// The last check has found a master or another master's replica, as after a switchover.
     private(set) var isAstray: Bool = false
 
@@ -40,10 +39,9 @@ struct ReplicaCheck {
         checked = now
         if confirms(required) {
             pause = .zero
-        } else if info == nil {
-            pause = .seconds(1)
+            backOff.reset()
         } else {
-            pause = min(max(pause * 2, ReplicaCheck.shortestPause), ReplicaCheck.longestPause)
+            pause = info == nil ? .seconds(1) : backOff.next()
         }
     }
 }
