@@ -12,13 +12,15 @@ public struct CSVCell {
     /// Whether the bytes end inside the cell's quotes.
     public let isUnclosed: Bool
     /// The bytes between the quotes, or all bytes of a cell without quotes.
-    private let inside: Range<Int>
-    private var hasPairs: Bool = false
+    @usableFromInline let inside: Range<Int>
+    @usableFromInline var hasPairs: Bool
 
     /// Reads the cell at `start`. Without quotes, it ends at a delimiter, a line break or the end of the bytes.
-    @inline(__always)
+    /// Inlinable, because `isDelimiter` is called for every byte.
+    @inlinable
     public init(in bytes: [UInt8], at start: Int, isDelimiter: (UInt8) -> Bool) {
         var at: Int = start
+        hasPairs = false
         guard at < bytes.count, bytes[at] == CSVCell.quote else {
             while at < bytes.count, bytes[at] != 10, bytes[at] != 13, !isDelimiter(bytes[at]) { at += 1 }
             (inside, end, isUnclosed) = (start..<at, at, false)
