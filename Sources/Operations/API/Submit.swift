@@ -149,7 +149,7 @@ extension ClusterAPI {
         return request
     }
 
-    /// A handle for an existing job. Nil for a legacy job, whose input and results are not replicated.
+    /// A handle for an existing job. Nil for a job of 0.1.0, of which the cluster has stored only the record.
     package func job(_ id: String) async throws(CoterieError) -> JobHandle? {
         guard try await jobDocument(id)["durable"] != nil else { return nil }
         let handle = handle(id)

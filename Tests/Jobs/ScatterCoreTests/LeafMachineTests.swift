@@ -188,15 +188,23 @@ private final class Leaf {
 
     @Test func resultsThatAreNotSentOrNotCommittedStopTheAsking() {
         let leaf = Leaf.ready()
+        // The leaf holds two shards of this length at a time.
+        func end(bytes: Int = 1) -> [String] {
+            leaf.wait(100)
+            return leaf.end(bytes: bytes)
+        }
         leaf.give(0)
         leaf.isCongested = true
-        #expect(leaf.end().isEmpty)
+        #expect(end() == ["ask", "ask"])
+        leaf.give(1, 2)
+        #expect(end() == ["started 2", "run 2"])
+        #expect(end().isEmpty)
         leaf.isCongested = false
-        #expect(leaf.change { $0.drained() } == ["finished 0", "ask"])
-        leaf.give(1)
-        #expect(leaf.end(bytes: 17 << 20) == ["store 1"])
-        #expect(leaf.change { machine in leaf.tasks[1].map { machine.resultStored($0) } } == ["finished 1"])
-        #expect(leaf.receive(.release([AttemptID(1)])) == ["drop 1", "ask"])
+        #expect(leaf.change { $0.drained() } == ["finished 0", "finished 1", "finished 2", "ask", "ask"])
+        leaf.give(3)
+        #expect(end(bytes: 17 << 20) == ["store 3"])
+        #expect(leaf.change { machine in leaf.tasks[3].map { machine.resultStored($0) } } == ["finished 3"])
+        #expect(leaf.receive(.release([AttemptID(3)])) == ["drop 3", "ask"])
     }
 
     @Test func inputThatCannotBeFetchedComesFromTheRoot() throws {
