@@ -31,10 +31,7 @@ final class OpeningConnection {
 
     private let loop: EventLoop
     private let address: SocketAddress
-    private var key: (any AccessKey)?
-    /// Set if the node refused the key. A second handshake, with the TLS key identity of an older release, then finds
-    /// out whether the node merely runs such a release.
-    private var keyRefusal: OpenFailure?
+    private let key: (any AccessKey)?
     /// The name that the node's cluster must have, if any.
     private let cluster: String?
     private var link: FrameLink?
@@ -96,12 +93,7 @@ final class OpeningConnection {
         }
         let link = FrameLink(SecureStream(loop: loop, stream: stream, tls: tls))
         self.link = link
-        link.onEstablished = { [weak self, weak link] in
-            if let self, keyRefusal != nil {
-                keyRefusal = nil
-                let error = Hello.versionMismatch(older: "the node at \(address)")
-                return finish(.failure(OpenFailure(error: error, isFinal: true)))
-            }
+        link.onEstablished = { [weak link] in
             link?.send(kind: FrameKind.hello.rawValue, payload: Hello(role: .client).encoded)
         }
         link.onFrame = { [weak self] frame in self?.received(frame) }
@@ -121,15 +113,7 @@ final class OpeningConnection {
     private func closed(_ error: CoterieError) {
         // Of all TLS failures, only a wrong key has the code `notAllowed`, and only that failure is final. An
         // interrupted handshake may succeed next time.
-        let failure = OpenFailure(error: error, isFinal: error.code == .notAllowed)
-        guard failure.isFinal, done != nil, let refused = key as? ClusterKey, let legacy = try? LegacyKey(refused)
-        else {
-            return finish(.failure(failure))
-        }
-        keyRefusal = failure
-        key = legacy
-        link = nil
-        start()
+        finish(.failure(OpenFailure(error: error, isFinal: error.code == .notAllowed)))
     }
 
     private func received(_ frame: Frame) {
@@ -137,8 +121,7 @@ final class OpeningConnection {
         switch FrameKind(rawValue: frame.kind) {
         case .welcome:
             guard let welcome = try? Welcome(decoding: frame.payload) else { break }
-            if cluster != nil, welcome.cluster == nil { return askForCluster(link, welcome) }
-            return accept(welcome)
+            return welcome.version == nil ? askForVersion(link, welcome) : accept(welcome)
         case .refused: return finish(.failure(OpenFailure(error: refusal(frame.payload), isFinal: true)))
         default: break
         }
@@ -148,26 +131,31 @@ final class OpeningConnection {
                     error: CoterieError(.unavailable, "the peer does not speak coterie's protocol"), isFinal: true)))
     }
 
-    /// Nodes of earlier releases name their cluster only in the status document.
-    private func askForCluster(_ link: FrameLink, _ welcome: Welcome) {
+    /// Release 0.7.0 does not tell its version on a local socket until it is asked.
+    private func askForVersion(_ link: FrameLink, _ welcome: Welcome) {
         link.onFrame = { [weak self] frame in
             var welcome = welcome
-            if case .success(let bytes)? = try? ClientResponse(decoding: frame.payload) {
-                welcome.cluster = (try? JSONValue(parsing: bytes))?["cluster"]?["name"]?.stringValue
+            switch try? ClientResponse(decoding: frame.payload) {
+            case .success(let bytes): welcome.version = String(decoding: bytes, as: UTF8.self)
+            case .failure(let error): return self?.finish(.failure(OpenFailure(error: error))) ?? ()
+            case nil: break
             }
             self?.accept(welcome)
         }
         link.send(
             kind: FrameKind.request.rawValue, channel: .max,
-            payload: ClientRequest.query(path: Query.status.path).encoded)
+            payload: ClientRequest.query(path: Query.version.path).encoded)
     }
 
     private func accept(_ welcome: Welcome) {
         guard let link else { return }
-        if let cluster, welcome.cluster != cluster {
-            let found = welcome.cluster.map { "belongs to the cluster \($0)" } ?? "does not tell its cluster's name"
+        if let refusal = welcome.refusalOfNode(at: address) {
+            return finish(.failure(OpenFailure(error: refusal, isFinal: true)))
+        }
+        if let cluster, let found = welcome.cluster, found != cluster {
             let error = CoterieError(
-                .conflict, "COTERIE_CLUSTER names \(cluster), but the node at \(address) \(found)",
+                .conflict,
+                "COTERIE_CLUSTER names \(cluster), but the node at \(address) belongs to the cluster \(found)",
                 hint: "correct --address or COTERIE_ADDRESS, or unset COTERIE_CLUSTER")
             return finish(.failure(OpenFailure(error: error, isFinal: true)))
         }
@@ -181,7 +169,7 @@ final class OpeningConnection {
     private func finish(_ result: Result<OpenConnection, OpenFailure>) {
         guard let done else { return }
         cancel()
-        done(result.mapError { keyRefusal ?? $0 })
+        done(result)
     }
 }
 

@@ -22,10 +22,8 @@ public struct ProcessIdentity: Hashable, Sendable {
         writer.address(address)
     }
 
-    /// Reads an identity. Returns nil if the message ends here, as the handshake messages of earlier builds do.
-    fileprivate static func ifPresent(in reader: inout ByteReader) throws(WireError) -> ProcessIdentity? {
-        guard !reader.isAtEnd else { return nil }
-        return ProcessIdentity(
+    fileprivate init(decoding reader: inout ByteReader) throws(WireError) {
+        self.init(
             run: RunID(rawValue: try reader.u64()), name: try reader.string(max: Limits.nameBytes),
             address: try reader.address())
     }
@@ -35,7 +33,7 @@ public struct ProcessIdentity: Hashable, Sendable {
 public struct Hello: Hashable, Sendable {
     public enum Role: Hashable, Sendable {
         /// Another node. `incarnation` is the number of times that it has started on its data directory.
-        case node(NodeID, incarnation: UInt64, cluster: String)
+        case node(NodeID, incarnation: UInt64, cluster: String, process: ProcessIdentity)
         /// A program or the command line, authenticated by the cluster's key or the local socket.
         case client
     }
@@ -50,21 +48,17 @@ public struct Hello: Hashable, Sendable {
     public var minimum: UInt8
     public var maximum: UInt8
     public var role: Role
-    /// Nil for clients, and for nodes of earlier builds.
-    public var process: ProcessIdentity?
-    /// The highest feature level (version of the log's commands) that the node can apply; 0 for clients, and for nodes
-    /// of earlier builds.
+    /// The highest feature level (version of the log's commands) that the sender knows.
     public var level: Int
 
     public init(
         minimum: UInt8 = Hello.minimumProtocol, maximum: UInt8 = Hello.maximumProtocol, role: Role,
-        process: ProcessIdentity? = nil, level: Int = 0
+        level: Int = FeatureLevel.highest
     ) {
         self.level = level
         self.minimum = minimum
         self.maximum = maximum
         self.role = role
-        self.process = process
     }
 
     /// The highest version that both sides speak, or nil.
@@ -84,12 +78,12 @@ public struct Hello: Hashable, Sendable {
             hint: "releases that follow each other understand each other: upgrade over the releases between")
     }
 
-    /// The error if one side has the right key, but runs the old release that predates feature levels, whose protocol
-    /// is incompatible.
-    public static func versionMismatch(older side: String) -> CoterieError {
-        CoterieError(
-            .notAllowed, "version mismatch: \(side) runs an older release with an incompatible protocol",
-            hint: "the key is correct; stop all nodes of that release, then upgrade them and their clients")
+    /// The error that a node answers to a client that is too old; nil for any other.
+    public var refusalOfClient: CoterieError? {
+        guard level < FeatureLevel.oldest else { return nil }
+        return CoterieError(
+            .notAllowed, "this program is older than release \(FeatureLevel.oldestRelease), which the node needs",
+            hint: "install the release that the nodes run")
     }
 
     public var encoded: [UInt8] {
@@ -97,18 +91,16 @@ public struct Hello: Hashable, Sendable {
         writer.u8(minimum)
         writer.u8(maximum)
         switch role {
-        case .node(let id, let incarnation, let cluster):
+        case .node(let id, let incarnation, let cluster, let process):
             writer.u8(1)
             writer.nodeID(id)
             writer.u64(incarnation)
             writer.string(cluster)
-            if let process {
-                process.encode(into: &writer)
-                writer.natural(level)
-            }
+            process.encode(into: &writer)
         case .client:
             writer.u8(2)
         }
+        writer.natural(level)
         return writer.bytes
     }
 
@@ -116,17 +108,16 @@ public struct Hello: Hashable, Sendable {
         var reader = ByteReader(bytes)
         minimum = try reader.u8()
         maximum = try reader.u8()
-        level = 0
         let at = reader.position
         switch try reader.u8() {
         case 1:
             role = .node(
-                try reader.nodeID(), incarnation: try reader.u64(), cluster: try reader.string(max: Limits.nameBytes))
-            process = try ProcessIdentity.ifPresent(in: &reader)
-            if !reader.isAtEnd { level = try reader.natural(max: FeatureLevel.limit) }
+                try reader.nodeID(), incarnation: try reader.u64(), cluster: try reader.string(max: Limits.nameBytes),
+                process: try ProcessIdentity(decoding: &reader))
         case 2: role = .client
         default: throw .invalid(at: at, what: "role")
         }
+        level = reader.isAtEnd ? FeatureLevel.unstated : try reader.natural(max: FeatureLevel.limit)
         // Later versions may append fields, which an older reader ignores.
     }
 }
@@ -136,19 +127,28 @@ public struct Welcome: Hashable, Sendable {
     public var agreedProtocol: UInt8
     public var node: NodeID
     public var name: String
-    /// Nil from nodes of earlier builds.
-    public var process: ProcessIdentity?
-    /// The name of the node's cluster. Nil from earlier releases; sent only together with `process`.
+    public var process: ProcessIdentity
+    /// The name of the node's cluster. Sent only to clients.
     public var cluster: String?
-    /// The answer to ``Query/version``, included so that a remote client saves a round trip. Sent only together with
-    /// `cluster`.
+    /// The answer to ``Query/version``, by which a client checks the node's release. Sent only together with `cluster`.
     public var version: String?
 
-    public init(agreedProtocol: UInt8, node: NodeID, name: String, process: ProcessIdentity? = nil) {
+    public init(agreedProtocol: UInt8, node: NodeID, name: String, process: ProcessIdentity) {
         self.agreedProtocol = agreedProtocol
         self.node = node
         self.name = name
         self.process = process
+    }
+
+    /// The error for a node that is too old for this client; nil for any other.
+    public func refusalOfNode(at address: SocketAddress) -> CoterieError? {
+        func numbers(_ release: String) -> [Int] { release.split { !$0.isNumber }.compactMap { Int($0) } }
+        let release: String = version.flatMap { try? JSONValue(parsing: $0) }?["version"]?.stringValue ?? "unknown"
+        guard numbers(release).lexicographicallyPrecedes(numbers(FeatureLevel.oldestRelease)) else { return nil }
+        return CoterieError(
+            .notAllowed,
+            "the node at \(address) runs release \(release), and this program needs \(FeatureLevel.oldestRelease) or later",
+            hint: "use a program of the node's release; or stop all nodes, and start them with this release")
     }
 
     public var encoded: [UInt8] {
@@ -156,8 +156,8 @@ public struct Welcome: Hashable, Sendable {
         writer.u8(agreedProtocol)
         writer.nodeID(node)
         writer.string(name)
-        process?.encode(into: &writer)
-        guard process != nil, let cluster else { return writer.bytes }
+        process.encode(into: &writer)
+        guard let cluster else { return writer.bytes }
         writer.string(cluster)
         if let version { writer.string(version) }
         return writer.bytes
@@ -168,7 +168,7 @@ public struct Welcome: Hashable, Sendable {
         agreedProtocol = try reader.u8()
         node = try reader.nodeID()
         name = try reader.string(max: Limits.nameBytes)
-        process = try ProcessIdentity.ifPresent(in: &reader)
+        process = try ProcessIdentity(decoding: &reader)
         if !reader.isAtEnd { cluster = try reader.string(max: Limits.nameBytes) }
         if !reader.isAtEnd { version = try reader.string(max: bytes.count) }
     }

@@ -1,11 +1,17 @@
 /// The feature level from which a cluster has each feature. During an upgrade two releases run side by side, and the log
 /// keeps to what both can apply. See docs/internals/raft.md, "Feature levels".
 ///
-/// A released number never changes: nodes would apply stored logs differently. The levels of single job options are in
-/// the table of those options, `codegen/job_options.py`.
+/// A released number never changes: nodes would apply stored logs differently. The levels up to ``oldest`` matter only for
+/// stored entries, bytes and jobs. `FeatureLevelTests` names every other use of them.
 public enum FeatureLevel {
     /// The highest level whose log this release can apply. Releases before the first level count as level 0.
     public static let highest: Int = 8
+    /// The lowest level at which a cluster works. One that has stored a lower level first rises to this one.
+    public static let oldest: Int = 7
+    /// The release whose highest level is ``oldest``. No older one runs beside this release.
+    public static let oldestRelease: String = "0.7.0"
+    /// What a client counts as if its handshake names no level, as those up to release 0.7.0 do.
+    public static let unstated: Int = 7
     /// The largest feature level that decoders accept from the network or the disk.
     public static let limit: Int = 10_000
 

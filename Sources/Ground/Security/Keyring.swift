@@ -47,7 +47,7 @@ public struct Keyring: AccessKey, CustomStringConvertible, CustomReflectable {
         self.issuer = issuer
         self.olderIssuers = olderIssuers
         self.secretsKey = secretsKey
-        var accepted = AcceptedKeys(issuers: [issuer] + olderIssuers, legacy: (newest.name, newest.psk))
+        var accepted = AcceptedKeys(issuers: [issuer] + olderIssuers)
         for key in [newest] + older { accepted.clusterKeys[key.name] = key.psk }
         context = try TLSContext(identity: ClusterKey.identity(newest.name), psk: newest.psk, accepted: accepted)
     }

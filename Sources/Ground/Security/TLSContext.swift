@@ -13,8 +13,6 @@ public struct ShownKey: Hashable, Sendable {
     public var name: String
     /// Nil if the client has a cluster key.
     public var credential: CredentialID?
-    /// Whether the client used the fixed TLS identity of the oldest release: see ``LegacyKey``.
-    public var isLegacy = false
 }
 
 /// The keys by which a server knows its clients. There may be several, because keys are replaced while clients still have the
@@ -25,16 +23,11 @@ struct AcceptedKeys: Sendable {
     var issuers: [IssuingKey] = []
     /// A credential that the server itself has, and that all its clients use too.
     var shared: (identity: String, psk: [UInt8], id: CredentialID)?
-    /// The cluster key that is assumed for a client of the oldest release, whose TLS identity names no key.
-    var legacy: (name: String, psk: [UInt8])?
 
     /// The pre-shared key for a TLS identity, and what it proves. Nil if no key has that name.
     func find(_ identity: String) -> (psk: [UInt8], shown: ShownKey)? {
         if let shared, shared.identity == identity {
             return (shared.psk, ShownKey(name: "", credential: shared.id))
-        }
-        if let legacy, identity == LegacyKey.identity {
-            return (legacy.psk, ShownKey(name: legacy.name, isLegacy: true))
         }
         if let parts = CredentialKey.parts(of: identity) {
             guard let issuer = issuers.first(where: { $0.name == parts.issuer }),

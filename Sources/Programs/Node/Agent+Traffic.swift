@@ -16,7 +16,7 @@ extension Agent {
         peers.query(.traffic(isLocal: true), atEach: core.otherNodesWithRoots, key: keys.keyring.oldest) { [self] in
             all.add(document: $0, now: loop.now)
         } then: { [self] in
-            // Answer even if some roots have no report, because their node did not answer or runs an earlier release.
+            // Answer even if some roots have no report, because their node did not answer.
             // The document shows that by giving both the number of roots and the number that reported.
             clients.respond(id, .success(core.trafficDocument(all).utf8))
             peers.close()

@@ -146,9 +146,10 @@ public final class Agent {
             throw CoterieError(.failed, "datagrams cannot be sealed: \(error)")
         }
         let process = ProcessIdentity(run: run, name: options.name, address: advertise)
-        let role = Hello.Role.node(directory.id, incarnation: directory.startCounter, cluster: options.cluster)
+        let role = Hello.Role.node(
+            directory.id, incarnation: directory.startCounter, cluster: options.cluster, process: process)
         peers = PeerNetwork(
-            loop: loop, keys: keyring.keys, hello: Hello(role: role, process: process, level: options.highestLevel))
+            loop: loop, keys: keyring.keys, hello: Hello(role: role, level: options.highestLevel))
         let welcome = Welcome(
             agreedProtocol: Hello.maximumProtocol, node: directory.id, name: options.name, process: process)
         clients = ClientServer(loop: loop, key: keyring, welcome: welcome, clusterName: options.cluster, peers: peers)
@@ -466,7 +467,6 @@ public final class Agent {
         guard !stopped else { return }
         applyTimer.stop()
         for effect in core.takeEffects() { perform(effect) }
-        if !queueServer.usesPipelines { queueServer.usesPipelines = core.takesQueuePipelines }
         let next = core.nextDeadline
         if next != armedFor {
             armedFor = next

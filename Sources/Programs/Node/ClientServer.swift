@@ -74,8 +74,7 @@ final class ClientServer {
     /// Decides whether a client with this credential may connect. `issuer` names the key from which the credential's
     /// key was derived. Calls back with nil, or with the reason for the refusal.
     var admit: ((CredentialID, _ issuer: String, @escaping (CoterieError?) -> Void) -> Void)?
-    /// Returns the answer to the query `version`. The node includes it in its reply to the hello of a client on the
-    /// stream port.
+    /// Returns the answer to the query `version`. The node includes it in its reply to the hello of a client.
     var versionDocument: (() -> String?)?
     /// Given the highest feature level that a connecting node supports, returns why it cannot take part; nil if it can.
     var levelRefusal: (Int) -> CoterieError? = { _ in nil }
@@ -253,16 +252,14 @@ final class ClientServer {
         guard frame.kind == FrameKind.hello.rawValue, let hello = try? Hello(decoding: frame.payload) else {
             return refuse(CoterieError(.badInput, "the connection did not begin with a hello"))
         }
-        if connection.link.stream.shownKey?.isLegacy == true {
-            return refuse(Hello.versionMismatch(older: "this program"))
-        }
         guard let agreed = hello.agreedProtocol else { return refuse(hello.incompatibility) }
         var answer = welcome
         answer.agreedProtocol = agreed
         switch hello.role {
         case .client:
+            if let refusal = hello.refusalOfClient { return refuse(refusal) }
             answer.cluster = clusterName
-            if mayBeNode { answer.version = versionDocument?() }
+            answer.version = versionDocument?()
             guard !mayBeNode || !isFull else {
                 return refuse(CoterieError(.busy, "this node has too many clients", hint: "ask another node"))
             }
@@ -279,7 +276,7 @@ final class ClientServer {
                 keepTrack(of: connection, credential)
                 welcome(connection, answer)
             }
-        case .node(let id, _, let cluster):
+        case .node(let id, _, let cluster, let process):
             guard connection.link.stream.shownKey?.credential == nil else {
                 return refuse(CoterieError(.notAllowed, "a credential is for clients; a node needs the cluster's key"))
             }
@@ -292,14 +289,14 @@ final class ClientServer {
             }
             if let refusal = levelRefusal(hello.level) { return refuse(refusal) }
             connection.isExamined = true
-            peers.examine(id, hello.process) { [weak self, weak connection] reason in
+            peers.examine(id, process) { [weak self, weak connection] reason in
                 guard let self, let connection, self.connections[connection.number] != nil else { return }
                 if let reason { return self.refuse(connection, reason) }
                 self.unauthenticated.remove(connection.number)
                 self.connections[connection.number] = nil
                 connection.link.raiseFrameLimit(to: Limits.frameBytes)
                 connection.link.send(kind: FrameKind.welcome.rawValue, payload: answer.encoded)
-                self.peers.adopt(connection.link, from: id, hello.process)
+                self.peers.adopt(connection.link, from: id, process)
             }
         }
     }

@@ -148,7 +148,7 @@ final class PeerNetwork {
             peer.address = address
             peer.retryAfter = .zero
         }
-        guard peer.ready, let link = peer.link, peer.process != nil else { return move() }
+        guard peer.ready, let link = peer.link else { return move() }
         guard peer.doubtful != address else { return }
         peer.doubtful = address
         requests.ask(link) { [weak peer] isPresent in
@@ -261,7 +261,7 @@ final class PeerNetwork {
         link.start()
     }
 
-    private func opened(_ link: FrameLink, to peer: Outgoing, _ process: ProcessIdentity?) {
+    private func opened(_ link: FrameLink, to peer: Outgoing, _ process: ProcessIdentity) {
         peer.ready = true
         peer.refusal = nil
         peer.process = process
@@ -359,9 +359,8 @@ final class PeerNetwork {
     /// Decides whether the process at the other end of a new stream may act as this node id. Calls `done` with nil, or
     /// with the reason for the refusal. If an older process has the same id or name, first asks that process whether it
     /// still runs.
-    func examine(_ id: NodeID, _ process: ProcessIdentity?, _ done: @escaping (CoterieError?) -> Void) {
-        guard let process else { return done(nil) }
-        if case .node(let own, _, _) = hello.role, let me = hello.process, me.run != process.run {
+    func examine(_ id: NodeID, _ process: ProcessIdentity, _ done: @escaping (CoterieError?) -> Void) {
+        if case .node(let own, _, _, let me) = hello.role, me.run != process.run {
             if own == id { return done(PeerNetwork.refusal(of: process, sharing: .id, with: me)) }
             if me.name == process.name, isMember() {
                 return done(PeerNetwork.refusal(of: process, sharing: .name, with: me))
@@ -433,7 +432,7 @@ final class PeerNetwork {
     // MARK: - Accepted streams
 
     /// Takes over an accepted connection whose hello named a node.
-    func adopt(_ link: FrameLink, from id: NodeID, _ process: ProcessIdentity?) {
+    func adopt(_ link: FrameLink, from id: NodeID, _ process: ProcessIdentity) {
         let token = ObjectIdentifier(link)
         incoming[token] = Incoming(id: id, link: link, process: process)
         link.onFrame = { [weak self, weak link] frame in

@@ -68,8 +68,6 @@ final class QueueServer {
     }
     var tubeUse: [String: TubeUse] { statistics.tubes }
 
-    /// See ``BeanstalkSession/usesPipelines``.
-    var usesPipelines = false
     /// Whether this node has had no leader for ``outcomeTimeout``, or cannot work with it.
     var isCutOff: (() -> Bool)?
     var onInput: ((NodeInput) -> Void)?
@@ -357,7 +355,6 @@ final class QueueConnection {
         guard isOpen, endedAt == nil, let server else { return }
         session.tick(now: server.now)
         session.isDraining = server.refusesPuts
-        session.usesPipelines = server.usesPipelines
         body(&session)
         guard !isRunning else { return }
         isRunning = true

@@ -73,9 +73,8 @@ public struct BeanstalkSession: Sendable {
     public var jobSizeOfTube: (@Sendable (String) -> Int)?
     /// Answer every put with DRAINING.
     public var isDraining = false
-    /// Whether the cluster supports ``QueueCommand/pipeline(_:)``. If not, only consecutive puts are combined into one
-    /// command.
-    public var usesPipelines = false
+    /// Whether commands share a ``QueueCommand/pipeline(_:)``. Tests turn this off, to compare the replies.
+    public var usesPipelines = true
     /// Answer every reserve with TIMED_OUT at once: see ``endReserves()``.
     public private(set) var hasEndedReserves = false
     /// Start no further command: see ``stop()``.

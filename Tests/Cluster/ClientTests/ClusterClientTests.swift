@@ -43,28 +43,25 @@ private func client(_ loop: EventLoop, _ nodes: [FakeNode], key: ClusterKey? = n
         }
     }
 
-    @Test func anOlderReleaseIsNotReportedAsAWrongKey() throws {
+    @Test(arguments: ["0.6.0", "0.7.0", "0.10.0", "1.0.0"], [true, false])
+    func aNodeOfAnOldReleaseIsRefusedAtTheHandshake(release: String, tellsVersion: Bool) throws {
         try onLoop { loop in
-            let key = try ClusterKey.random()
-            let node = try FakeNode(loop, key: try LegacyKey(key))
+            let node = try FakeNode(loop)
             defer { node.stop() }
-            for (shown, text) in [(key, "version mismatch"), (try ClusterKey.random(), "different cluster keys")] {
-                let asking = client(loop, [node], key: shown)
-                let refused = await failure { try await asking.query(.status) }
-                #expect(refused?.code == .notAllowed)
-                #expect(refused?.message.contains(text) == true)
-                asking.close()
-            }
+            (node.release, node.tellsVersion) = (release, tellsVersion)
+            node.onRequest = { _, channel, connection in connection.succeed(channel, kicked(1)) }
+            let client = client(loop, [node])
+            defer { client.close() }
+            let error = await failure { try await client.command(kick) }
+            #expect(release == "0.6.0" ? error?.message.contains("runs release 0.6.0") == true : error == nil)
         }
     }
 
-    @Test(arguments: ["shop", "test"]) func aNodeOfAnEarlierReleaseIsAskedForItsCluster(name: String) throws {
+    @Test(arguments: ["shop", "test"]) func aNodeOfAnotherClusterGetsNoCommand(name: String) throws {
         try onLoop { loop in
             let node = try FakeNode(loop)
-            let status: JSONValue = ["cluster": ["name": "shop"]]
             var commands = 0
-            node.onRequest = { request, channel, connection in
-                if case .query("status") = request { return connection.succeed(channel, status.utf8) }
+            node.onRequest = { _, channel, connection in
                 commands += 1
                 connection.succeed(channel, kicked(1))
             }

@@ -57,6 +57,10 @@ final class FakeNode {
     private(set) var connectionCount = 0
     /// A frozen node accepts connections, as its kernel would, and answers nothing.
     var isFrozen = false
+    var release = FeatureLevel.oldestRelease
+    /// Whether the welcome names the release, which that of 0.7.0 does not on a local socket.
+    var tellsVersion = true
+    private var version: JSONValue { ["version": .string(release)] }
     private(set) var pings = 0
     var onRequest: ((ClientRequest, UInt32, Connection) -> Void)?
     var onFrame: ((FrameKind, Frame, Connection) -> Void)?
@@ -110,7 +114,10 @@ final class FakeNode {
         case .hello:
             #expect((try? Hello(decoding: frame.payload))?.role == .client)
             connection.isWelcome = true
-            let welcome = Welcome(agreedProtocol: 1, node: NodeID(high: 1, low: 2), name: "fake")
+            let process = ProcessIdentity(run: RunID(rawValue: 1), name: "fake", address: .loopback(port: 1))
+            var welcome = Welcome(agreedProtocol: 1, node: NodeID(high: 1, low: 2), name: "fake", process: process)
+            welcome.cluster = "shop"
+            welcome.version = tellsVersion ? version.text() : nil
             connection.link.send(kind: FrameKind.welcome.rawValue, payload: welcome.encoded)
         case .request:
             #expect(connection.isWelcome)
@@ -120,7 +127,7 @@ final class FakeNode {
             }
             if case .query("version") = request, frame.channel == .max {
                 pings += 1
-                return connection.succeed(frame.channel, Array("{}".utf8))
+                return connection.succeed(frame.channel, version.utf8)
             }
             onRequest?(request, frame.channel, connection)
         default: onFrame?(kind, frame, connection)

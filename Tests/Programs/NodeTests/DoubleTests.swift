@@ -121,7 +121,7 @@ private final class TestServer {
         let own = ProcessIdentity(run: RunID(rawValue: 100), name: "door", address: .loopback(port: 1))
         peers = PeerNetwork(
             loop: loop, keys: [key],
-            hello: Hello(role: .node(TestServer.id, incarnation: 1, cluster: "c"), process: own))
+            hello: Hello(role: .node(TestServer.id, incarnation: 1, cluster: "c", process: own)))
         server = ClientServer(
             loop: loop, key: key,
             welcome: Welcome(agreedProtocol: Hello.maximumProtocol, node: TestServer.id, name: "door", process: own),
@@ -134,7 +134,7 @@ private final class TestServer {
 
     func process(_ id: NodeID, run: UInt64, name: String, port: UInt16) -> Process {
         let own = ProcessIdentity(run: RunID(rawValue: run), name: name, address: .loopback(port: port))
-        let hello = Hello(role: .node(id, incarnation: 1, cluster: "c"), process: own)
+        let hello = Hello(role: .node(id, incarnation: 1, cluster: "c", process: own))
         let process = Process(PeerNetwork(loop: loop, keys: [key], hello: hello), run: UInt8(run), testServer: self)
         processes.append(process)
         return process
@@ -152,7 +152,7 @@ private final class TestServer {
         let own = ProcessIdentity(run: RunID(rawValue: run), name: "n1", address: .loopback(port: 11))
         var isAccepted = false
         link.onEstablished = { [weak link] in
-            let hello = Hello(role: .node(id, incarnation: 1, cluster: "c"), process: own)
+            let hello = Hello(role: .node(id, incarnation: 1, cluster: "c", process: own))
             link?.send(kind: FrameKind.hello.rawValue, payload: hello.encoded)
         }
         link.onFrame = { if $0.kind == FrameKind.welcome.rawValue { isAccepted = true } }

@@ -23,7 +23,8 @@ import Wire
             }
             let id = NodeID(high: 1, low: 2)
             let peers = PeerNetwork(
-                loop: loop, keys: [try ClusterKey.random()], hello: Hello(role: .node(id, incarnation: 1, cluster: "c"))
+                loop: loop, keys: [try ClusterKey.random()],
+                hello: Hello(role: .node(id, incarnation: 1, cluster: "c", process: .named("n")))
             )
             defer {
                 peers.stop()
@@ -109,13 +110,15 @@ private final class Meeting {
     init(_ loop: EventLoop, _ minimum: UInt8, _ maximum: UInt8, server id: NodeID) throws {
         self.id = id
         let key = try ClusterKey.random()
-        accepting = PeerNetwork(loop: loop, keys: [key], hello: Hello(role: .node(id, incarnation: 1, cluster: "c")))
+        accepting = PeerNetwork(
+            loop: loop, keys: [key], hello: Hello(role: .node(id, incarnation: 1, cluster: "c", process: .named("n"))))
         server = ClientServer(
-            loop: loop, key: key, welcome: Welcome(agreedProtocol: Hello.maximumProtocol, node: id, name: "n"),
+            loop: loop, key: key,
+            welcome: Welcome(agreedProtocol: Hello.maximumProtocol, node: id, name: "n", process: .named("n")),
             clusterName: "c", peers: accepting)
         listener = try Listener(loop: loop, bind: .loopback(port: 0))
         server.serve(streams: listener)
-        let role = Hello.Role.node(NodeID(high: 1, low: 2), incarnation: 1, cluster: "c")
+        let role = Hello.Role.node(NodeID(high: 1, low: 2), incarnation: 1, cluster: "c", process: .named("dialling"))
         dialling = PeerNetwork(loop: loop, keys: [key], hello: Hello(minimum: minimum, maximum: maximum, role: role))
         accepting.onFrame = { [weak self] _, frame in self?.heard.append(frame) }
         dialling.onRefused = { [weak self] _, reason in self?.refusals.append(reason) }

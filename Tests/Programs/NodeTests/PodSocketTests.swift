@@ -36,9 +36,11 @@ private final class PodSockets {
         self.loop = loop
         key = try ClusterKey.random()
         let id = NodeID(high: 1, low: 2)
-        let peers = PeerNetwork(loop: loop, keys: [key], hello: Hello(role: .node(id, incarnation: 1, cluster: "c")))
+        let peers = PeerNetwork(
+            loop: loop, keys: [key], hello: Hello(role: .node(id, incarnation: 1, cluster: "c", process: .named("n"))))
         server = ClientServer(
-            loop: loop, key: key, welcome: Welcome(agreedProtocol: 1, node: id, name: "n"), clusterName: "c",
+            loop: loop, key: key, welcome: Welcome(agreedProtocol: 1, node: id, name: "n", process: .named("n")),
+            clusterName: "c",
             peers: peers)
         broker = StreamBroker(loop: loop, key: key, self: id)
         streams = try Listener(loop: loop, bind: .loopback(port: 0))
@@ -124,17 +126,16 @@ private final class PodSockets {
         }
     }
 
-    @Test func aClientOfAnOlderReleaseIsToldOfTheVersionMismatch() throws {
+    @Test func aClientBelowTheFloorIsRefusedAtTheHandshake() throws {
         try onLoop { loop in
             let podSockets = try PodSockets(loop)
             defer { podSockets.stop() }
-            podSockets.server.use(try Keyring(podSockets.key))
-            let old = try await Speaker(loop, try podSockets.address, key: try LegacyKey(podSockets.key))
-            let stranger = try await Speaker(loop, try podSockets.address, key: try LegacyKey(ClusterKey.random()))
-            await until(loop, "a connection stays open") { old.isClosed && stranger.isClosed }
+            let old = try await Speaker(
+                loop, try podSockets.address, key: podSockets.key, level: FeatureLevel.oldest - 1)
+            await until(loop, "the connection stays open") { old.isClosed }
             var reader = ByteReader(try #require(old.frames.first).payload)
-            #expect(try CoterieError(decoding: &reader).message.hasPrefix("version mismatch"))
-            #expect(!old.heard(.welcome) && stranger.frames.isEmpty)
+            #expect(try CoterieError(decoding: &reader).message.contains("older than release 0.7.0"))
+            #expect(!old.heard(.welcome))
         }
     }
 

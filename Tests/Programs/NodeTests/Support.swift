@@ -77,14 +77,16 @@ final class Speaker {
     private(set) var frames: [Frame] = []
     private(set) var isClosed = false
 
-    init(_ loop: EventLoop, _ address: SocketAddress, key: (any AccessKey)? = nil) async throws {
+    init(_ loop: EventLoop, _ address: SocketAddress, key: (any AccessKey)? = nil, level: Int = FeatureLevel.highest)
+        async throws
+    {
         let stream = try await connect(loop, address)
         link = FrameLink(
             SecureStream(loop: loop, stream: stream, tls: try key.map { try TLSSession(role: .client, key: $0) }))
         link.onFrame = { [weak self] in self?.frames.append($0) }
         link.onClose = { [weak self] _ in self?.isClosed = true }
         link.start()
-        say(.hello, Hello(role: .client).encoded)
+        say(.hello, Hello(role: .client, level: level).encoded)
     }
 
     deinit { link.close() }
@@ -121,5 +123,11 @@ func until(_ loop: EventLoop, _ what: Comment, _ condition: () -> Bool) async {
             return
         }
         await loop.sleep(.milliseconds(2))
+    }
+}
+
+extension ProcessIdentity {
+    static func named(_ name: String) -> ProcessIdentity {
+        ProcessIdentity(run: RunID(rawValue: UInt64(name.count)), name: name, address: .loopback(port: 1))
     }
 }

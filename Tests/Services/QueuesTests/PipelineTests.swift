@@ -31,7 +31,6 @@ import Testing
 
     @Test func `a pipeline that the node refuses is sent command by command`() {
         var session = BeanstalkSession(holder: 1)
-        session.usesPipelines = true
         session.receive(Array("delete 1\r\nput 0 0 1 0\r\n\r\n".utf8)[...])
         #expect(session.takeActions().count == 1)
         session.complete(1, with: .result(.refused(.busy, "the queues are full")))
@@ -40,7 +39,6 @@ import Testing
 
     @Test func `a connection that closes during a pipeline may hold jobs`() {
         var session = BeanstalkSession(holder: 1)
-        session.usesPipelines = true
         session.receive(Array("reserve\r\nreserve\r\n".utf8)[...])
         session.complete(1, with: .unavailable)
         #expect(session.isClosed && session.mayHoldJobs)
