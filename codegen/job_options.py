@@ -27,16 +27,16 @@ SENDS_INPUT = Absent("the client sends files and input by itself")
 
 OPTIONS = [
     Option(
-        "leaf", kinds.COMMAND, "The command for one shard.", Field(1, type="String", default='""'), level=1, group="LeafFlags", in_service=True,
+        "leaf", kinds.COMMAND, "The command for one shard.", Field(1, type="String", default='""'), group="LeafFlags", in_service=True,
         manifest=As(help="sh -c text, run once a shard: shard on stdin, result on stdout."),
         swift=Via("scatter(leaf, …)"), python=Via("submit(command, …)"),
     ),
     Option(
-        "merge", kinds.COMMAND, "The command for all results.", Field(2), level=1, in_service=True,
+        "merge", kinds.COMMAND, "The command for all results.", Field(2), in_service=True,
         manifest=As(help="sh -c text, run once: results on stdin in shard order. Default: they are concatenated."),
     ),
     Option(
-        "mergeFiles", kinds.SWITCH, "The merge also finds the results as files in $COTERIE_RESULTS.", Field(3), level=1,
+        "mergeFiles", kinds.SWITCH, "The merge also finds the results as files in $COTERIE_RESULTS.", Field(3),
         manifest=As(help="The merge also finds the results as files in $COTERIE_RESULTS. Default false."),
     ),
     Option(
@@ -58,38 +58,38 @@ OPTIONS = [
         python=As(kind=kinds.WORDS, help="One shard for each item, which the command gets as $1.", note="the list of arguments"),
     ),
     Option(
-        "parallel", kinds.COUNT, "Shards at a time (default: one for each core, shared with other jobs).", Field(5, default="3"), level=1,
+        "parallel", kinds.COUNT, "Shards at a time (default: one for each core, shared with other jobs).", Field(5, default="3"),
         range=(1, CONSTANTS["parallelLimit"]), is_always_expanded=True, in_service=True,
         manifest=As(help="Leaf pods. Default: one for each core of each node; 3 when expanded."),
     ),
     Option(
-        "shardTimeout", kinds.DURATION, "Longest time of one attempt.", Field(6, is_checked=False), level=1, range=ANY_TIME, in_service=True,
+        "shardTimeout", kinds.DURATION, "Longest time of one attempt.", Field(6, is_checked=False), range=ANY_TIME, in_service=True,
         manifest=As(help="For one attempt of a shard."),
     ),
     Option(
-        "deadline", kinds.DURATION, "Longest time of the whole; the result is partial then.", Field(7, is_checked=False), level=1,
+        "deadline", kinds.DURATION, "Longest time of the whole; the result is partial then.", Field(7, is_checked=False),
         range=ANY_TIME, in_service=True, manifest=As(help="For the whole job; then the result is partial."),
     ),
     Option(
-        "retries", kinds.COUNT, "Attempts after the first (default 3).", Field(8, default=str(CONSTANTS["defaultRetries"])), level=1,
+        "retries", kinds.COUNT, "Attempts after the first (default 3).", Field(8, default=str(CONSTANTS["defaultRetries"])),
         range=(0, 100), is_always_expanded=True, manifest=As(help="Further attempts of a shard that failed. Default 3."),
     ),
     Option(
         "checkpoint", kinds.TEXT, "A file in the shard's directory. Its newest version that was renamed into place is put back for the next attempt.",
-        Field(137), level=7, value_name="file",
+        Field(137), value_name="file",
     ),
     Option("failFast", kinds.SWITCH, "Stop the job when a shard has failed for good; finished shards are kept.", Field(90)),
     Option(
         "hedge", kinds.HEDGE, "When a slow shard is started a second time: auto, off or a duration (default off).",
-        Field(9, default="ScatterGatherSpec.Hedge.off"), level=1, is_always_expanded=True,
+        Field(9, default="ScatterGatherSpec.Hedge.off"), is_always_expanded=True,
         manifest=As(help="When a slow shard is tried a second time elsewhere. Default off."),
     ),
     Option(
-        "okExit", kinds.EXIT_CODES, "Exit codes of the leaf that count as success besides 0.", Field(10), level=1,
+        "okExit", kinds.EXIT_CODES, "Exit codes of the leaf that count as success besides 0.", Field(10),
         cli=As(help="Exit codes of the leaf that count as success, such as 0,1 for grep."),
     ),
     Option(
-        "minSuccess", kinds.SHARE, "The share of shards that must succeed, 0 to 1 (default 1).", Field(11, default="1"), level=1,
+        "minSuccess", kinds.SHARE, "The share of shards that must succeed, 0 to 1 (default 1).", Field(11, default="1"),
         range=(0, 1), is_always_expanded=True, in_service=True, manifest=As(help="The share of shards that must succeed. Default 1."),
     ),
     Option(
@@ -97,29 +97,29 @@ OPTIONS = [
         Field(26), range=(0, 10_000), manifest=As(help="Number of lines at the start of each result that the output has only once."),
     ),
     Option(
-        "unordered", kinds.SWITCH, "Results as they come.", Field(12), level=1,
+        "unordered", kinds.SWITCH, "Results as they come.", Field(12),
         manifest=As(help="Results as they come instead of in shard order. Default false."),
     ),
     Option(
         "streamLeaf", kinds.SWITCH, "Start the leaf once, and pass it many shards: a line of output for each line of input.", Field(13),
-        level=2, in_service=True, manifest=As(help="One leaf process answers many shards, a line for a line. Default false."),
+        in_service=True, manifest=As(help="One leaf process answers many shards, a line for a line. Default false."),
     ),
     Option(
         "frames", kinds.SWITCH, "With {streamLeaf}: each shard and answer is a 4-byte big-endian length and that many bytes.",
-        Field(23, "streamFrames"), level=2, in_service=True,
+        Field(23, "streamFrames"), in_service=True,
         manifest=As(help="With streamLeaf: length-prefixed frames instead of lines. Default false."),
     ),
     Option(
         "tagged", kinds.SWITCH, "With {streamLeaf}: each line begins with an id, which its answer repeats; other output goes to the log.",
-        Field(129, "streamTagged"), level=4, in_service=True,
+        Field(129, "streamTagged"), in_service=True,
         manifest=As(help="With streamLeaf: each line begins with an id, which its answer repeats. Default false."),
     ),
     Option(
         "strict", kinds.SWITCH, "Run under bash -euo pipefail, start every shard from the same files, and fail if input or results may be wrong.",
-        Field(128), level=4,
+        Field(128),
     ),
     Option(
-        "setup", kinds.COMMAND, "A command that prepares each leaf's directory, once.", Field(20), level=2, in_service=True,
+        "setup", kinds.COMMAND, "A command that prepares each leaf's directory, once.", Field(20), in_service=True,
         manifest=As(help="sh -c text, run once in the working directory of each leaf."),
     ),
     Option(
@@ -130,17 +130,17 @@ OPTIONS = [
         value_name="program",
     ),
     Option(
-        "env", kinds.VARIABLES, "Variables for leaf, setup and merge.", Field(19, "environment"), level=2, value_name="variable",
+        "env", kinds.VARIABLES, "Variables for leaf, setup and merge.", Field(19, "environment"), value_name="variable",
         in_service=True, cli=As(help="NAME=VALUE, or NAME to pass on yours; may be repeated."), swift=As("environment"),
     ),
     Option(
         "copies", kinds.COUNT, "Nodes that must have synced input and results (default 2, or 1 on a single node).",
         Field(17, default="0", help="How many nodes must have synced the job's data. 0 means two, or one in a cluster of one node."),
-        level=2, range=(1, 7), manifest=As(help="Nodes that must have synced the job's data. Default 2."),
+        range=(1, 7), manifest=As(help="Nodes that must have synced the job's data. Default 2."),
     ),
     Option(
         "keep", kinds.DURATION, "How long the job is kept after its end (default 7d).",
-        Field(18, default="TimeSpan.seconds(7 * 86_400)", is_checked=False), level=2, range=ANY_TIME,
+        Field(18, default="TimeSpan.seconds(7 * 86_400)", is_checked=False), range=ANY_TIME,
         manifest=As(range=(1_000, 3_650 * DAY), help="How long the job is kept after its end. Default 7d."),
     ),
     Option(
@@ -172,57 +172,57 @@ OPTIONS = [
     Option(
         "cache", kinds.SWITCH, "Reuse the results of your earlier jobs with this option, for shards that would get the same.", Field(112),
     ),
-    Option("refresh", kinds.SWITCH, "With {cache}: run every shard again, and never reuse its older results afterwards.", Field(130), level=4),
+    Option("refresh", kinds.SWITCH, "With {cache}: run every shard again, and never reuse its older results afterwards.", Field(130)),
     Option(
-        "fromJob", kinds.JOB, "A job whose output is the input. This job waits until that one has succeeded.", Field(131), level=4,
+        "fromJob", kinds.JOB, "A job whose output is the input. This job waits until that one has succeeded.", Field(131),
         group="SourceFlags", swift=Via("scatter(leaf, from:)"),
         cli=As("--from", help="Take the input from this job, once it has succeeded: its output, or with --files its returned files."),
     ),
     Option(
         "fromFiles", kinds.TEXTS, "With {fromJob}: one shard for each of its returned files that matches a pattern, or each folder if that ends with /.",
-        Field(132), level=4, cli=Via("--files"), swift=Via("scatter(leaf, from:, files:)"), python=Via("shard_files"),
+        Field(132), cli=Via("--files"), swift=Via("scatter(leaf, from:, files:)"), python=Via("shard_files"),
     ),
     Option(
         "fileFrom", kinds.JOBS, "Jobs whose returned files every shard and the merge get. This job waits until they have succeeded.", Field(133),
-        level=4, group="SourceFlags",
+        group="SourceFlags",
         cli=As(help="Give every shard and the merge the returned files of this job, once it has succeeded; may be repeated."),
     ),
     Option(
         "each", kinds.JOBS, "One shard for each shard of these jobs, with its variables, argument, returned files and output.",
-        Field(134, "eachJobs"), level=5, group="SourceFlags", swift=Via("scatter(leaf, each:)"),
+        Field(134, "eachJobs"), group="SourceFlags", swift=Via("scatter(leaf, each:)"),
         cli=As(help="One shard for each shard of this job, with its variables, argument, returned files and output; repeat it to join stages."),
     ),
     Option(
-        "after", kinds.JOBS, "Jobs that must succeed before this one starts. It gets none of their data.", Field(135, "afterJobs"), level=5,
+        "after", kinds.JOBS, "Jobs that must succeed before this one starts. It gets none of their data.", Field(135, "afterJobs"),
         group="SourceFlags", cli=As(help="Start only when this job has succeeded; may be repeated."),
     ),
     Option(
-        "grid", kinds.TEXTS, "Axes such as NAME=A,B or NAME=1..5: one shard for each combination, in $NAME.", Field(25), level=2,
+        "grid", kinds.TEXTS, "Axes such as NAME=A,B or NAME=1..5: one shard for each combination, in $NAME.", Field(25),
         group="RecordFlags", value_name="axis", swift=Via("scatter(leaf, grid:)"),
         cli=As(help="NAME=A,B or NAME=1..5: one shard for each combination, in $NAME; may be repeated."),
     ),
     Option(
-        "csv", kinds.SWITCH, "Records are rows of CSV or TSV, and every shard gets the header.", Field(None), level=2, group="RecordFlags",
+        "csv", kinds.SWITCH, "Records are rows of CSV or TSV, and every shard gets the header.", Field(None), group="RecordFlags",
         aliases=("--csv", "--tsv"), http=Via("records=csv"), swift=Via("format: .csv"),
     ),
     Option(
-        "header", kinds.COUNT, "Number of header lines, which every shard gets.", Field(None), level=2, range=(0, 10_000),
+        "header", kinds.COUNT, "Number of header lines, which every shard gets.", Field(None), range=(0, 10_000),
         group="RecordFlags", http=Via("header=N"),
     ),
     Option(
-        "recordStart", kinds.LITERAL, "A record begins at a line with this prefix, as > in FASTA.", Field(None), level=2,
+        "recordStart", kinds.LITERAL, "A record begins at a line with this prefix, as > in FASTA.", Field(None),
         group="RecordFlags", http=Via("records=start:PREFIX"),
     ),
     Option(
-        "recordLines", kinds.COUNT, "Number of lines in a record, as 4 in FASTQ.", Field(None), level=2, range=(1, 1_000_000),
+        "recordLines", kinds.COUNT, "Number of lines in a record, as 4 in FASTQ.", Field(None), range=(1, 1_000_000),
         group="RecordFlags", http=Via("records=lines:N"),
     ),
     Option(
-        "nulTerminated", kinds.SWITCH, "Records end with a zero byte, as from find -print0.", Field(None), level=2, group="RecordFlags",
+        "nulTerminated", kinds.SWITCH, "Records end with a zero byte, as from find -print0.", Field(None), group="RecordFlags",
         aliases=("-0", "--null"), cli=As("--null"), manifest=TEXT_ONLY, http=Via("records=nul"),
     ),
     Option(
-        "decompress", kinds.OVERRIDE, "Whether input in gzip, zstd, xz or bzip2 is decompressed.", Field(None), level=2, group="RecordFlags",
+        "decompress", kinds.OVERRIDE, "Whether input in gzip, zstd, xz or bzip2 is decompressed.", Field(None), group="RecordFlags",
         cli=As(
             help="Decompress gzip, zstd, xz or bzip2. This is the default unless plain lines are cut with --lines, --shards, --bytes or --args.",
             note="by default without a sharder, or with a record option",
@@ -247,7 +247,7 @@ OPTIONS = [
     ),
     Option(
         "copyFiles", kinds.SWITCH, "Give each leaf a plain copy of the shipped files, however large, and let it run the setup itself.",
-        Field(127), level=4, group="SubmissionFlags",
+        Field(127), group="SubmissionFlags",
     ),
     Option(
         "here", kinds.HERE, "A shared directory in which leaves, setup and merge run, under the submitter's account.", Field(125),
@@ -269,7 +269,7 @@ OPTIONS = [
     Option("name", kinds.NAME, "The job's id (default: a random one).", group="SubmissionFlags", manifest=Via("metadata.name")),
     Option(
         "image", kinds.NAME, "What the pods see as their root file system. (default: localhost/host)",
-        Field(14, default="ImageReference.host"), level=1, group="SubmissionFlags", value_name="image", in_service=True,
+        Field(14, default="ImageReference.host"), group="SubmissionFlags", value_name="image", in_service=True,
         manifest=As(help="Of root and leaves. Default localhost/host."),
     ),
     Option(
@@ -281,13 +281,13 @@ OPTIONS = [
         python=As(help="A pod template for the leaves, as a file or a mapping: image, volumes, Secrets, sidecars.", note="a file or a mapping"),
     ),
     Option(
-        "on", kinds.PAIRS, "Tags that the leaves' nodes must have.", Field(15, "nodeSelector"), level=1, group="SubmissionFlags",
+        "on", kinds.PAIRS, "Tags that the leaves' nodes must have.", Field(15, "nodeSelector"), group="SubmissionFlags",
         value_name="tag", in_service=True, cli=As(help="KEY=VALUE of the nodes that may run leaves; may be repeated."),
         http=As("nodeSelector"), swift=As("nodeSelector"),
     ),
     Option(
         "cpus", kinds.CORES, "Cores that a shard reserves, and may use.", Field(21, "resources.cpuMilli", default="0", is_checked=False),
-        level=2, range=(10, 1_024_000), group="SubmissionFlags",
+        range=(10, 1_024_000), group="SubmissionFlags",
         http=As("cpuMilli", help="Thousandths of a core that a shard reserves, and may use.", note="thousandths"),
         swift=As(
             "milliCPUs", range=(1, 2**32 - 1), help="Thousandths of a core that a shard reserves, and may use; 0 for no limit.", note="thousandths"
@@ -295,7 +295,7 @@ OPTIONS = [
     ),
     Option(
         "memory", kinds.MEMORY, "Memory that a leaf reserves, and may use.", Field(22, "resources.memoryBytes", default="0", is_checked=False),
-        level=2, range=(0, UNLIMITED), group="SubmissionFlags", http=As("memoryBytes", range=(1, 2**50)),
+        range=(0, UNLIMITED), group="SubmissionFlags", http=As("memoryBytes", range=(1, 2**50)),
         swift=As(help="Bytes of memory that a leaf reserves, and may use; 0 for no limit."),
     ),
     Option(
@@ -308,7 +308,7 @@ OPTIONS = [
     ),
     Option(
         "intermediate", kinds.SWITCH, "Let the results go when room is needed, once all their consumers and a final stage have succeeded.",
-        Field(136), level=6, group="SubmissionFlags",
+        Field(136), group="SubmissionFlags",
     ),
     Option(
         "open", kinds.SWITCH, "Files and input follow in further requests.",
@@ -318,23 +318,23 @@ OPTIONS = [
 
 #: What a retry can change, beside the commands and the files. Nodes check the ranges in this order.
 RETRY_OPTIONS = [
-    Retry("memory", 1, level=3, is_removable=True, range=(0, 2**50), refusal="the memory limit is out of range",
+    Retry("memory", 1, is_removable=True, range=(0, 2**50), refusal="the memory limit is out of range",
           update="Memory that the leaves of later attempts reserve, and may use."),
-    Retry("cpus", 2, level=3, is_removable=True, refusal="a shard has 0.01 to 1024 cores"),
-    Retry("gpus", 9, level=3, is_removable=True, refusal="a shard has at most 64 GPUs", http_range=(0, 64)),
-    Retry("retries", 5, level=3, help="Attempts after the first.", refusal="a shard has 0 to 100 retries", update="Attempts after the first."),
-    Retry("shardTimeout", 3, level=3, is_removable=True, range=(0, ANY_TIME[1]), refusal="a time limit is out of range",
+    Retry("cpus", 2, is_removable=True, refusal="a shard has 0.01 to 1024 cores"),
+    Retry("gpus", 9, is_removable=True, refusal="a shard has at most 64 GPUs", http_range=(0, 64)),
+    Retry("retries", 5, help="Attempts after the first.", refusal="a shard has 0 to 100 retries", update="Attempts after the first."),
+    Retry("shardTimeout", 3, is_removable=True, range=(0, ANY_TIME[1]), refusal="a time limit is out of range",
           update="Longest time of one attempt, which for running ones can only rise."),
     Retry(
-        "deadline", 4, level=3, help="Longest time of this run.", is_removable=True, range=(0, ANY_TIME[1]),
+        "deadline", 4, help="Longest time of this run.", is_removable=True, range=(0, ANY_TIME[1]),
         refusal="a time limit is out of range",
     ),
-    Retry("env", 6, level=3, help="Variables beside those of the job.", cli_form="NAME=VALUE, or NAME to pass on yours", adds=True),
-    Retry("setup", 7, level=3, help="Another command that prepares each leaf's directory.", is_removable=True),
-    Retry("failFast", 8, level=3, help="Whether to stop at the first shard that fails for good."),
+    Retry("env", 6, help="Variables beside those of the job.", cli_form="NAME=VALUE, or NAME to pass on yours", adds=True),
+    Retry("setup", 7, help="Another command that prepares each leaf's directory.", is_removable=True),
+    Retry("failFast", 8, help="Whether to stop at the first shard that fails for good."),
     Retry("on", 10, help="Tags that the leaves' nodes must have, instead of those of the job.", cli_form="KEY=VALUE"),
     Retry("copyFiles", 11, help="Whether each leaf gets a plain copy of the shipped files, however large."),
-    Retry("minSuccess", 12, level=7, help="The share of shards that must succeed, 0 to 1. If enough have, no shard runs.",
+    Retry("minSuccess", 12, help="The share of shards that must succeed, 0 to 1. If enough have, no shard runs.",
           refusal="the share of shards that must succeed is 0 to 1", update="The share of shards that must succeed, 0 to 1."),
 ]
 

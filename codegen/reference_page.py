@@ -32,7 +32,7 @@ def page() -> str:
     ]
     clients = [client for client in Client if client is not Client.MANIFEST]
     retries = [
-        row(*(f"`{BY_NAME[retry.option].name_in(client)}`" for client in clients), str(retry.level), "yes" * bool(retry.update))
+        row(*(f"`{BY_NAME[retry.option].name_in(client)}`" for client in clients), "yes" * bool(retry.update))
         for retry in RETRY_OPTIONS
     ]
     lines = [
@@ -45,7 +45,7 @@ def page() -> str:
         "A stream leaf gets one line in each shard instead, except in a manifest and in Swift.", "",
         "## In a retry", "",
         "Every client's [retry](scatter-jobs.md#retrying-and-cancelling) can replace the leaf, the merge and the files, and change these options.", "",
-        row(*(TITLES[client] for client in clients), "feature level", "also in an [update](scatter-jobs.md#updating-a-running-job)"), "|---" * 6 + "|", *retries,
+        row(*(TITLES[client] for client in clients), "also in an [update](scatter-jobs.md#updating-a-running-job)"), "|---" * 5 + "|", *retries,
     ]
     return "\n".join(lines) + "\n"
 

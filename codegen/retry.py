@@ -9,8 +9,6 @@ from .swift import bounds, comment, field_of, flag, flag_property, source
 from .text import applied, form, indented, quoted, retry_help
 
 CLI, _, HTTP, SWIFT, _ = Client
-#: A retry without changes needs this feature level.
-PLAIN_LEVEL = 2
 
 
 def option_of(retry: Retry) -> Option:
@@ -41,11 +39,6 @@ def stored(retry: Retry, value: str) -> str:
     return f"({value}).map {{ {applied(kind.normalized, '$0')} }}" if kind.type.endswith("?") else applied(kind.normalized, value)
 
 
-def level_check(retry: Retry) -> str:
-    is_given = f"!{member(retry)}.isEmpty" if retry.adds else f"{member(retry)} != nil"
-    return f"if {is_given} {{ return {retry.level} }}"
-
-
 def range_check(retry: Retry) -> str:
     option = option_of(retry)
     limits = bounds(replace(option, range=retry.range or option.range), CLI)
@@ -67,7 +60,6 @@ def record() -> str:
     by_tag = sorted(RETRY_OPTIONS, key=lambda retry: retry.tag)
     if len({retry.tag for retry in by_tag}) < len(by_tag):
         raise SystemExit("two retry options have the same tag")
-    by_level = sorted(RETRY_OPTIONS, key=lambda retry: -retry.level)
     return source("The stored form of what a retry changes.", ["Model", "Wire"], f"""
 /// Nil leaves a setting as it is, and zero removes a limit.
 public struct RetryChanges: TaggedRecord, Sendable {{
@@ -78,12 +70,6 @@ public struct RetryChanges: TaggedRecord, Sendable {{
 
     public mutating func fields(_ field: inout FieldCoder) {{
 {indented((f"field({retry.tag}, &{member(retry)})" for retry in by_tag), 2)}
-    }}
-
-    /// The lowest feature level at which a retry can make these changes.
-    public var neededLevel: Int {{
-{indented(map(level_check, by_level), 2)}
-        return {PLAIN_LEVEL}
     }}
 
     var rangeViolation: String? {{
@@ -152,7 +138,7 @@ def http() -> str:
         limited = replace(option, http=replace(option.as_in(HTTP), range=retry.http_range or option.range_in(HTTP)))
         kind = form(option, HTTP).type.replace("#", bounds(limited, HTTP))
         kind = f".nullable({kind})" if retry.is_limit(option) else kind
-        return f"Field(name: {quoted(option.name_in(HTTP))}, schema: {kind}, isRequired: false, text: {quoted(retry_help(retry, HTTP))}),"
+        return f"APIField(name: {quoted(option.name_in(HTTP))}, schema: {kind}, isRequired: false, text: {quoted(retry_help(retry, HTTP))}),"
 
     def copy(retry: Retry) -> str:
         option = option_of(retry)
@@ -162,11 +148,11 @@ def http() -> str:
 
     return source("What a retry or an update changes, as fields of a request.", ["Model", "ScatterJobs", "Wire"], f"""
 extension RetryChanges {{
-    static let fields: [Field] = [
+    static let fields: [APIField] = [
 {indented(map(schema, RETRY_OPTIONS), 2)}
     ]
 
-    static let updateFields: [Field] = [
+    static let updateFields: [APIField] = [
 {indented(map(schema, UPDATE_OPTIONS), 2)}
     ]
 

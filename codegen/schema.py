@@ -76,8 +76,6 @@ class Option:
     help: str
     #: Where the option is copied to. Without one, code in `Model/JobOptions.swift` or in each client uses it.
     field: Field | None = None
-    #: The feature level that a job with a value other than the field's default needs.
-    level: int = 3
     #: Durations are in milliseconds, and cores in thousandths.
     range: Range | None = None
     #: The flags' struct. The root container has the groups in `ROOT_GROUPS`, and `coterie expand` passes their values to it.
@@ -136,8 +134,6 @@ class Retry:
     option: str
     #: Its tag in the stored `RetryChanges`, which is never reused.
     tag: int
-    #: The feature level that a retry with this change needs.
-    level: int = 4
     #: The default is that of the option.
     help: str = ""
     #: How a value is written on the command line.

@@ -68,9 +68,6 @@ def specification() -> str:
     fields = [field for field in all_fields() if "." not in field.name]
     properties = [line for field in fields for line in (*comment(re.sub("[{}]", "`", field.help)), f"public var {field.name}: {field.type}")]
     parameters = [f"{field.name}: {field.type}" + ("" if field.name in ("name", "leaf", "sharder") else f" = {field.default}") for field in fields]
-    levels = []
-    for level in sorted({option.level for option in COPIED if option.level > 1}, reverse=True):
-        levels += [f"if {option.path} != {field_of(option).default} {{ return {level} }}" for option in COPIED if option.level == level]
     return source("The description of a scatter job.", [], f"""
 /// A root pod splits the input into shards, distributes them to leaf pods, and merges the results. ``JobOptions`` makes one.
 public struct ScatterGatherSpec: Hashable, Sendable {{
@@ -82,12 +79,6 @@ public struct ScatterGatherSpec: Hashable, Sendable {{
 {indented((parameter + "," for parameter in parameters), 2).removesuffix(",")}
     ) {{
 {indented((f"self.{field.name} = {field.name}" for field in fields), 2)}
-    }}
-
-    /// The lowest feature level that has all options of this job.
-    public var neededLevel: Int {{
-{indented(levels, 2)}
-        return shardsAreFiles ? 2 : 1
     }}
 }}
 """)
@@ -312,12 +303,12 @@ extension Expansion {{
 def http() -> str:
     def schema(option: Option) -> str:
         kind, is_required = form(option, HTTP).type.replace("#", bounds(option, HTTP)), str(option.name == "leaf").lower()
-        return f"Field(name: {quoted(option.name_in(HTTP))}, schema: {kind}, isRequired: {is_required}, text: {quoted(help_text(option, HTTP))}),"
+        return f"APIField(name: {quoted(option.name_in(HTTP))}, schema: {kind}, isRequired: {is_required}, text: {quoted(help_text(option, HTTP))}),"
 
     copies = [f"self.{o.member} = {applied(form(o, HTTP).conversion, f'body[{quoted(o.name_in(HTTP))}]')}" for o in declared(HTTP)]
     return source("The options of a scatter job as fields of a request.", ["Model", "Wire"], f"""
 extension JobOptions {{
-    static let fields: [Field] = [
+    static let fields: [APIField] = [
 {indented(map(schema, declared(HTTP)), 2)}
     ]
 

@@ -1,5 +1,6 @@
 // Data directories and snapshots that the programs of earlier releases wrote. scripts/lib/release_state.py says what they hold.
 import Foundation
+import Model
 import TestSupport
 import Testing
 import Wire
@@ -56,7 +57,7 @@ extension Integration {
                 if isSameNode { #expect(status["cordoned"] == ["n0"]) }
                 #expect(status["learners"] == [])
                 if level > 0 {
-                    #expect(status["featureLevel"]?["cluster"] == JSONValue(level))
+                    #expect(status["featureLevel"]?["cluster"] == JSONValue(max(level, FeatureLevel.oldest)))
                     #expect(status["featureLevel"]?["held"] == true)
                     try await node.run("--address \(node.address) --key shop.key queue peek mail")
                     try await node.run("--address \(node.address) --key shop.key get pods", code: 5)

@@ -1,6 +1,7 @@
 // A rolling upgrade, and back, on real processes under load. One build plays both releases: with COTERIE_FEATURE_LEVEL an agent
-// behaves like one of an earlier release, as far as the log is concerned.
+// behaves like one of the previous release, as far as the log is concerned.
 import Foundation
+import Model
 import TestSupport
 import Testing
 import Wire
@@ -20,7 +21,8 @@ extension Integration {
 
             /// The words before those of the agent.
             func words(for node: Int) -> [String] {
-                lock.withLock { old.contains(node) } ? ["/usr/bin/env", "COTERIE_FEATURE_LEVEL=0"] : []
+                lock.withLock { old.contains(node) }
+                    ? ["/usr/bin/env", "COTERIE_FEATURE_LEVEL=\(FeatureLevel.oldest)"] : []
             }
         }
 
@@ -31,14 +33,12 @@ extension Integration {
         @Test func everyNodeIsReplacedUnderLoadAndNoCommandFails() async throws {
             let releases = Releases(old: [0, 1, 2])
             try await withCluster(3, tracer: { releases.words(for: $0) }) { cluster in
-                let refused = try await cluster.coterie(["credential", "create", "--role", "reader"])
-                #expect(refused.code == 1 && refused.stderr.contains("needs feature level 1"), "\(refused)")
                 let record = try await withFleet(cluster.nodes.map(\.socket)) { fleet in
                     try await fleet.untilMore(50)
                     // The first node returns to the release before once more.
                     for (index, isOld) in [(0, false), (0, true), (0, false), (1, false), (2, false)] {
                         let node = cluster.nodes[index]
-                        #expect(try await level(cluster, node) == 0)
+                        #expect(try await level(cluster, node) == Int64(FeatureLevel.oldest))
                         releases.install(old: isOld, on: node)
                         try await cluster.terminate(node)
                         try await cluster.restart(node)
@@ -46,13 +46,12 @@ extension Integration {
                         try await fleet.untilMore(50)
                     }
                     for node in cluster.nodes {
-                        #expect(try await cluster.untilHighestLevel(node) > 0)
+                        #expect(try await cluster.untilHighestLevel(node) > FeatureLevel.oldest)
                     }
                     try await fleet.untilMore(50)
                 }
                 #expect(record.troubles.isEmpty, "\(record.troubles)")
                 try await judge(record, cluster.nodes.map(\.socket))
-                try await cluster.ok(["credential", "create", "--role", "reader"])
                 try await theReleaseBeforeIsRefused(cluster, releases)
             }
         }

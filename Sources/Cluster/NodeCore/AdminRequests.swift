@@ -195,7 +195,7 @@ extension NodeCore {
     /// Refuses to remove a running node that holds the only copy of job data. The command line moves such data before
     /// it asks for the removal, so this check guards against other clients, and against two removals at once.
     private func refusal(toLoseDataOf node: NodeID) -> CoterieError? {
-        guard state.level >= FeatureLevel.nodeMarks, membership.member(node)?.state == .alive,
+        guard membership.member(node)?.state == .alive,
             case let data = roster.departure(of: node, from: state.scatter), data.soleBytes > 0
         else { return nil }
         return CoterieError(

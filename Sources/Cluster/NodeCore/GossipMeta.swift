@@ -30,8 +30,7 @@ public struct GossipMeta: Hashable, Sendable {
     public var keepsPods: Bool
     /// How much memory and CPU the node has for pods; zero if it does not say.
     public var capacity: ResourceAmounts
-    /// The highest feature level (version of the log's commands) that the node can apply; 0 for releases before the
-    /// first level. See ``FeatureLevel``.
+    /// The highest feature level (version of the log's commands) that the node can apply. See ``FeatureLevel``.
     public var level: Int
     /// Why the node should get no pods; nil if it is healthy, or does not say.
     public var ailment: Ailment?
@@ -84,32 +83,23 @@ public struct GossipMeta: Hashable, Sendable {
         writer.u16(queuePort)
         writer.bool(cordoned)
         writer.u64(lineage.rawValue)
+        writer.string(architecture)
+        writer.varint(queueMemory)
+        writer.varint(UInt64(connectionRun))
+        writer.natural(level)
+        writer.bool(keepsPods)
+        writer.varint(capacity.cpuMilli)
+        writer.varint(capacity.memoryBytes)
+        writer.u8(ailment?.rawValue ?? 0)
+        writer.bool(lacksNftables)
+        writer.varint(capacity.gpus)
+        writer.u8(capacity.gpuVendor?.rawValue ?? 0)
+        writer.u8(role.rawValue)
+        writer.u8(unenforced.rawValue | isolation.rawValue)
         let hasFindings: Bool = !findings.isEmpty || hasSlowDisk || clockError != 0
-        let flags: UInt8 = unenforced.rawValue | isolation.rawValue
-        let hasRole: Bool = role != .member || flags != 0 || hasFindings || hasTroubledFlows
-        let hasCapacity = capacity != ResourceAmounts() || ailment != nil || lacksNftables || hasRole
-        let isLater = level > 0 || keepsPods || hasCapacity
-        if !architecture.isEmpty || queueMemory > 0 || connectionRun > 0 || isLater { writer.string(architecture) }
-        if queueMemory > 0 || connectionRun > 0 || isLater { writer.varint(queueMemory) }
-        if connectionRun > 0 || isLater { writer.varint(UInt64(connectionRun)) }
-        if isLater { writer.natural(level) }
-        if keepsPods || hasCapacity { writer.bool(keepsPods) }
-        if hasCapacity {
-            writer.varint(capacity.cpuMilli)
-            writer.varint(capacity.memoryBytes)
-        }
-        let hasGPUs: Bool = capacity.gpus > 0 || hasRole
-        if ailment != nil || lacksNftables || hasGPUs { writer.u8(ailment?.rawValue ?? 0) }
-        if lacksNftables || hasGPUs { writer.bool(lacksNftables) }
-        if hasGPUs {
-            writer.varint(capacity.gpus)
-            writer.u8(capacity.gpuVendor?.rawValue ?? 0)
-        }
-        if hasRole { writer.u8(role.rawValue) }
-        if flags != 0 || hasFindings || hasTroubledFlows { writer.u8(flags) }
-        // Releases 0.4.0 and 0.5.0 read the id of an unreachable node here, unless only a single byte follows.
+        // Readers skip the bytes of a node id here, unless only a single byte follows.
         if hasFindings { writer.nodeID(NodeID(high: 0, low: 1)) }
-        if hasFindings || hasTroubledFlows { writer.bool(hasTroubledFlows) }
+        writer.bool(hasTroubledFlows)
         guard hasFindings else { return writer.bytes }
         writer.bool(hasSlowDisk)
         writer.i64(clockError)
@@ -127,17 +117,17 @@ public struct GossipMeta: Hashable, Sendable {
         var reader = ByteReader(bytes)
         guard (try? reader.u8()) == 1, let state = (try? reader.u8()).flatMap(State.init(rawValue:)),
             let expect = try? reader.u8(),
-            let http = try? reader.u16(), let queue = try? reader.u16(), let cordoned = try? reader.bool()
+            let http = try? reader.u16(), let queue = try? reader.u16(), let cordoned = try? reader.bool(),
+            let lineage = try? reader.u64(), let architecture = try? reader.string(max: 32),
+            let queueMemory = try? reader.varint(), let connectionRun = try? reader.varint(),
+            let level = try? reader.natural(max: FeatureLevel.limit)
         else { return nil }
-        // Older builds do not send the lineage, because they cannot recover a cluster.
-        let lineage = (try? reader.u64()).map { Lineage(rawValue: $0) } ?? .original
-        // Older builds omit the following fields too, so each field has a default.
-        let architecture = (try? reader.string(max: 32)) ?? ""
         self.init(
-            state: state, expect: expect, httpPort: http, queuePort: queue, cordoned: cordoned, lineage: lineage,
-            architecture: architecture, queueMemory: (try? reader.varint()) ?? 0,
-            connectionRun: UInt32(clamping: (try? reader.varint()) ?? 0),
-            level: (try? reader.natural(max: FeatureLevel.limit)) ?? 0, keepsPods: (try? reader.bool()) ?? false)
+            state: state, expect: expect, httpPort: http, queuePort: queue, cordoned: cordoned,
+            lineage: Lineage(rawValue: lineage), architecture: architecture, queueMemory: queueMemory,
+            connectionRun: UInt32(clamping: connectionRun), level: level)
+        // Release 0.7.0 ends after the last field that does not have its default.
+        keepsPods = (try? reader.bool()) ?? false
         capacity.cpuMilli = (try? reader.varint()) ?? 0
         capacity.memoryBytes = (try? reader.varint()) ?? 0
         ailment = (try? reader.u8()).flatMap(Ailment.init(rawValue:))

@@ -47,7 +47,7 @@ struct LogClock: Sendable {
         let time = time(state, now: now)
         guard
             time >= due
-                || state.queues.isAtLevel2 && state.queues.nextDeadline != nil
+                || state.queues.nextDeadline != nil
                     && real.disagrees(with: state.queues, logTime: time, now: now)
         else { return false }
         lastTickAt = state.appliedIndex

@@ -123,7 +123,9 @@ extension NodeCore {
 
     /// Whether the state is recent enough to start pods from it. A restarted node first needs to hear from the leader
     /// and apply what the leader has committed, because its own state may be long out of date.
-    var hasCaughtUp: Bool {
+    var hasCaughtUp: Bool { followsLeaderClosely && !isBelowFloor }
+
+    var followsLeaderClosely: Bool {
         guard let raft, raft.leader != nil, let since = leaderSince else { return false }
         return state.appliedIndex >= raft.commitIndex && now - since >= .milliseconds(200)
     }

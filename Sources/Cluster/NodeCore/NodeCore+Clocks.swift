@@ -8,14 +8,13 @@ extension NodeCore {
     /// By how many seconds this host's wall clock is ahead of the one that the voters agree on.
     public var wallClockError: Int64 { clocks.error(now: now) }
 
+    /// The current time on the clock that measures the delays and ages of jobs.
+    package var queueTime: UInt64 { realClock.time(state.queues, now: now) }
+
     mutating func compareClocks() {
         let voters: [NodeID] = raft?.isVoter == true ? raft?.configuration.voters.filter { $0 != options.id } ?? [] : []
-        let answering: [NodeID] = voters.filter { id in
-            // A node that has just started may lead before gossip has told it of every voter.
-            guard let member = membership.member(id) else { return true }
-            return member.state.isPresent
-                && GossipMeta(decoding: member.meta)?.level ?? 0 >= FeatureLevel.clockComparison
-        }
+        // A node that has just started may lead before gossip has told it of every voter.
+        let answering: [NodeID] = voters.filter { membership.member($0)?.state.isPresent ?? true }
         for id in clocks.review(voters: voters, answering: answering, isLeader: raft?.isLeader == true, now: now) {
             send(.clockAsk, [now.nanoseconds], to: id)
         }
@@ -28,7 +27,7 @@ extension NodeCore {
     /// Call after an entry or a snapshot of `term` has been applied.
     mutating func followRealTime(term: UInt64) {
         realClock.applied(state.queues, isLeader: raft?.isLeader ?? false, now: now)
-        guard state.level >= FeatureLevel.clockComparison, let leader = raft?.leader, leader != options.id,
+        guard let leader = raft?.leader, leader != options.id,
             realClock.asksLeader(state.queues, term: term, now: now)
         else { return }
         send(.clockAsk, [now.nanoseconds], to: leader)

@@ -2,6 +2,7 @@
 import Consensus
 import Model
 import Protocol
+import Queues
 import ScatterJobs
 import Scheduling
 import Wire
@@ -12,7 +13,7 @@ extension NodeCore {
         var leader = CommandRouter.Surroundings.Leader.unknown
         if raft?.isLeader ?? false {
             leader = .here(isReady: isCurrentLeader)
-        } else if let id = raft?.leader, membership.address(of: id) != nil, fitness.refusal == nil {
+        } else if let id = raft?.leader, membership.address(of: id) != nil, fitness.refusal == nil, !isBelowFloor {
             leader = .other(id)
         }
         let possiblyCommitted = raft?.possiblyCommitted ?? 0
@@ -26,7 +27,6 @@ extension NodeCore {
 
     /// Submits a command of the node itself, or of an operator's admin request.
     mutating func submit(_ command: StateCommand, origin: CommandOrigin = .own) {
-        let command: StateCommand = command.fitted(to: state.level)
         if let refusal = levelRefusal(needing: command.neededLevel) { return answer(origin, .failure(refusal)) }
         router.submit(command, origin: origin, now: now)
         performRouted()
@@ -37,14 +37,6 @@ extension NodeCore {
             let refusal = ContainerRefusals.refusal(of: command.command, jobs: state.scatter)
         {
             return answer(origin, .failure(refusal))
-        }
-        var command: ClientCommand = command
-        command.command = command.command.fitted(to: state.level)
-        // A fingerprint is a hash of the request, which detects the reuse of an idempotency key for a different
-        // request. Below feature level 3 the log cannot hold fingerprints, so drop it. Idempotency keys then still
-        // work, but without that check.
-        if command.fingerprint != 0, state.level < FeatureLevel.fingerprints, usableLevel < FeatureLevel.fingerprints {
-            command.fingerprint = 0
         }
         if let refusal = levelRefusal(needing: command.neededLevel) { return answer(origin, .failure(refusal)) }
         router.submit(command, origin: origin, now: now)
@@ -134,7 +126,7 @@ extension NodeCore {
         let around = surroundings
         router.route(state, around)
         performRouted()
-        guard case .here = around.leader else { return }
+        guard case .here = around.leader, !isBelowFloor else { return }
         let isCurrent = isCurrentLeader
         if isCurrent, router.leading.gathered.isEmpty, logClock.ticks(state, realClock, now: now) { router.addTick() }
         guard nextProposal <= now else { return }
@@ -148,16 +140,19 @@ extension NodeCore {
 
     /// Whether this leader has applied all entries of earlier leaders. Only then does it know the last time stamps in
     /// the log, from which its own time stamps must continue.
-    private var isCurrentLeader: Bool {
+    var isCurrentLeader: Bool {
         raft?.isReady ?? false && (logClock.isRunning || state.appliedIndex >= raft?.commitIndex ?? 0)
     }
+
+    /// Whether this leader can stamp an entry. After a restart of the whole cluster, it needs the voters' wall clocks.
+    var knowsRealTime: Bool { !realClock.reliesOnWall(state.queues) || isCurrentLeader && !clocks.isUndecided }
 
     /// The latest time at which the commands that wait for the next log entry are proposed. Nothing is proposed during
     /// a leadership transfer: the commands go to the next leader or, if the transfer fails, into this node's log
     /// afterwards.
     var nextProposal: MonotonicTime {
-        guard !router.leading.gathered.isEmpty, let raft, raft.transferTarget == nil else { return .distantFuture }
-        if realClock.reliesOnWall(state.queues), !isCurrentLeader || clocks.isUndecided { return .distantFuture }
+        guard !router.leading.gathered.isEmpty, let raft, raft.transferTarget == nil, knowsRealTime, !isBelowFloor
+        else { return .distantFuture }
         let isOneUncommitted = raft.lastIndex > raft.commitIndex
         return max(
             now, router.leading.gathered.nextEntryAt(isOneUncommitted: isOneUncommitted, pause: options.entryPause))
@@ -165,9 +160,7 @@ extension NodeCore {
 
     /// Writes one log entry.
     mutating func propose(_ commands: [ClientCommand], _ time: UInt64) {
-        let stamp =
-            state.level >= FeatureLevel.realTime
-            ? realClock.stamp(state.queues, isCurrent: isCurrentLeader, now: now) : nil
+        let stamp: RealTimeStamp = realClock.stamp(state.queues, isCurrent: isCurrentLeader, now: now)
         let payload = LogPayload(milliseconds: time, stamp: stamp, commands: commands).encoded
         guard case .failure(let refusal)? = raft?.propose([payload], now: now) else {
             if let raft { metrics.proposed(raft.lastIndex, now: now) }

@@ -46,6 +46,7 @@ extension NodeCore {
                 metrics.beginsToLead()
                 state.queues.metrics.isOn = true
                 levels.beginsToLead()
+                if isBelowFloor { reconciler.runSoon(now: now) }
                 termComparison = TermComparison()
                 effects.append(.log(.info, "leading term \(term)"))
                 again = true

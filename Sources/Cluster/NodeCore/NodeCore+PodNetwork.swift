@@ -4,21 +4,14 @@ import Protocol
 import Scheduling
 
 extension NodeCore {
-    /// The cluster's range of pod addresses. Nil below feature level 2.
+    /// The cluster's range of pod addresses. Nil until the first leader has set it.
     public var podNetwork: CIDR? { state.scheduling.podNetwork }
 
-    /// Proposes the cluster's range of pod addresses if necessary. Returns false while the placement of pods should
-    /// wait, because the cluster is about to reach feature level 2, from which on pods get addresses.
-    mutating func tendPodNetwork() -> Bool {
-        guard let wanted = options.podNetwork, raft?.isReady ?? false else { return true }
-        guard state.level >= FeatureLevel.podNetwork else {
-            let isRaising =
-                levelToJoin >= FeatureLevel.podNetwork && levels.proposed.map { now - $0.at < .seconds(1) } ?? false
-            return !isRaising || state.scheduling.unboundPods.isEmpty
-        }
+    /// Proposes the cluster's range of pod addresses if necessary.
+    mutating func tendPodNetwork() {
+        guard let wanted = options.podNetwork, raft?.isReady ?? false else { return }
         if podNetwork == nil || wanted.isChosen && podNetwork != wanted.range {
             submit(.scheduling(.setPodNetwork(wanted.range)))
         }
-        return true
     }
 }

@@ -179,9 +179,7 @@ extension NodeCore {
         for pod in pods where pod.canBeSpared { podNodes[pod.name] = pod.node.map(membership.displayName) }
         var wantedPods: [String: String] = [:]
         for pod in pods where !pod.shouldStop { wantedPods[pod.name] = pod.node.map(membership.displayName) }
-        // List the nodes on which the job may get a leaf, but only from this feature level on. Below it, the job's root
-        // could exclude one of these nodes without the leader learning of it.
-        let names: [String] = state.level >= FeatureLevel.nodeMarks ? census?.places(for: id) ?? [] : []
+        let names: [String] = census?.places(for: id) ?? []
         var placement = PodPlacement(
             podNodes: podNodes, wantedPods: wantedPods, grace: options.silentNodeGrace,
             leases: leafLeases(of: job, pods: pods), places: names)
@@ -233,7 +231,7 @@ extension NodeCore {
         guard var job = state.scatter[id] else { return nil }
         job.spec.environment = job.spec.environment.mapValues(opening)
         let update = ScatterJobUpdate(of: job, segments: segments, batches: batches, now: presentLogTime)
-        return update.document(withCauses: state.level >= FeatureLevel.causes)
+        return update.document
     }
 
     mutating func publishScatterChanges() {

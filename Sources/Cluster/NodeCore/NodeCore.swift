@@ -356,7 +356,9 @@ public struct NodeCore: Sendable {
         deadline = min(deadline, router.nextDeadline, reconciler.nextRun)
         deadline = min(deadline, nextProposal, nextFreeing, podReports.nextDeadline)
         if held.hasReady { deadline = now }
-        if raft?.isReady ?? false, let due = logClock.nextTick(state, now: now) { deadline = min(deadline, due) }
+        if raft?.isReady ?? false, !isBelowFloor, let due = logClock.nextTick(state, now: now) {
+            deadline = min(deadline, due)
+        }
         if changes.pods, let since = leaderSince {
             deadline = min(deadline, max(now + .milliseconds(20), since + .milliseconds(200)))
         }

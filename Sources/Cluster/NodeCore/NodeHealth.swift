@@ -42,9 +42,6 @@ struct NodeHealth: Sendable {
     var capacity: ResourceAmounts = ResourceAmounts()
     var hasHandedOver: Bool = false
     var clockError: Int64 = 0
-    /// Since when this worker node has known that its cluster's feature level is too low to record which nodes are
-    /// workers.
-    var lacksRolesSince: MonotonicTime?
     var faultTimes = NodeFaultTimes()
     var workerRestarts: WorkerRestarts = WorkerRestarts()
     /// Set while a majority of the voters is short of disk space. Their journals then write into segments that were

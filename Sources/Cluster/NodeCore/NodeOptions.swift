@@ -28,6 +28,8 @@ public struct NodeOptions: Sendable {
     /// The highest feature level (version of the log's commands) that this node can apply. Tests of upgrades set other
     /// values.
     public var highestLevel = FeatureLevel.highest
+    /// The lowest feature level at which this node works. Tests lower it to write the log of an old release.
+    var oldestLevel: Int = FeatureLevel.oldest
     /// The path of the node's data, for commands in error messages.
     public var dataDirectory = "DIRECTORY"
     /// How many bytes of jobs this node has memory for; nil for no limit. See ``QueueMemory``.

@@ -67,9 +67,6 @@ struct RealClock: Sendable {
     /// Updates the clock after an entry or a snapshot has been applied to the queues.
     mutating func applied(_ queues: QueueMachine, isLeader: Bool, now: MonotonicTime) {
         let time = queues.realTime
-        // Below feature level 2, follow log time and do not catch up on periods without a leader, because the times of
-        // existing jobs are in log time.
-        guard queues.isAtLevel2 else { return known = Reading(milliseconds: time, at: now) }
         // Allow for clock drift, so that a follower adopts the time of a leader whose clock is slightly slower.
         let allowance = isLeader ? 0 : (known?.elapsed(now) ?? 0) / RealClock.drift
         // After a restart of the whole cluster, the leader may have counted less downtime than this node. If this node

@@ -69,7 +69,7 @@ extension Reconciler {
         let rule = EvictionRule(for: id, isRefusing: hasEnded(id, view) || refusedAt[id] != nil, view)
         let haveEnded: Bool = havePodsEnded(on: id, view)
         var spared: [PodRecord] = leased
-        if !haveEnded, view.levelToJoin >= FeatureLevel.silentNodes {
+        if !haveEnded {
             // The log keeps standalone and pinned pods on their node anyway, and says in their status that it is down.
             let running: [PodRecord] = pods.filter { pod in
                 guard !pod.mustBeSingle, !pod.spec.sharesDirectory else { return false }
@@ -206,11 +206,8 @@ extension Reconciler {
                     continue
                 }
                 returned += release(pod, view)
-                // A pod that is pinned to its node has no lease and may keep running, so it stays bound. Below feature
-                // level 2 it must be unbound, or its volume claim could not be deleted.
-                if pod.isPinned, view.levelToJoin >= FeatureLevel.silentNodes, !view.scheduling.isRetired(id) {
-                    continue
-                }
+                // A pod that is pinned to its node has no lease and may keep running, so it stays bound.
+                if pod.isPinned, !view.scheduling.isRetired(id) { continue }
                 let rule = EvictionRule(for: id, view)
                 // A pod without a lease may still run, so it is of no use to end it if it has nowhere to go.
                 if pod.mayOverlap, !havePodsEnded(on: id, view), !view.scheduling.isRetired(id), !rule.canMove(pod) {

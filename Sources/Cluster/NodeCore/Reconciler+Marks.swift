@@ -13,7 +13,6 @@ extension Reconciler {
     private static let blameDelay: TimeSpan = .seconds(3)
 
     mutating func tendMarks(_ view: View) -> [SchedulingCommand] {
-        guard view.level >= FeatureLevel.nodeMarks else { return [] }
         let roster: Roster = view.roster
         let marked: [NodeID] = view.scheduling.nodes(with: .worker) + view.scheduling.nodes(with: .unreached)
         var commands: [SchedulingCommand] = []

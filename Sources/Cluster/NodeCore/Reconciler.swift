@@ -33,7 +33,6 @@ struct Reconciler: Sendable {
         var queues: QueueMachine
         var leases: LeaseMachine
         var membership: Membership
-        var level: Int
         /// See ``NodeCore/levelToJoin``.
         var levelToJoin: Int
         /// Whether this node is about to stop, so it gets no further pods.
@@ -454,7 +453,7 @@ extension Membership {
 
 extension VoterPlan {
     /// A voter or learner that has not answered the leader for this long counts as unreachable.
-    private static let contactTimeout = TimeSpan.seconds(1)
+    static let contactTimeout = TimeSpan.seconds(1)
 
     /// A plan that knows the configuration in force, and whom the leader reaches.
     init(_ raft: Raft, _ membership: Membership, now: MonotonicTime) {
@@ -504,13 +503,17 @@ extension NodeCore {
         reconciler.turnBegins(now: now)
         reviewFitness()
         compareClocks()
+        if isBelowFloor { leaveOlderCluster() }
+        raiseLevel()
+        guard !isBelowFloor else {
+            if raft?.isLeader == true { reconciler.runSoon(now: now + .milliseconds(5)) }
+            return
+        }
         endOrders()
         remindRemovedMembers()
-        raiseLevel()
-        checkRoles()
         checkWorkerKind()
         forgetContainerWorkers()
-        guard tendPodNetwork() else { return reconciler.runSoon(now: now + .milliseconds(10)) }
+        tendPodNetwork()
         let chores: [Reconciler.Effect] = housekeeping()
         router.favour(reconciler.workloads.favouredPods)
         for effect in chores {
@@ -531,7 +534,7 @@ extension NodeCore {
         let view = Reconciler.View(
             options: options, lineage: lineage, raft: raft, scheduling: state.scheduling, scatter: state.scatter,
             queues: state.queues, leases: state.leases,
-            membership: membership, level: state.level, levelToJoin: levelToJoin,
+            membership: membership, levelToJoin: levelToJoin,
             isStopping: shutdown != nil, minute: clocks.minute(now: now), now: now,
             gatheredCommands: router.leading.gathered.count, verdict: fitness.verdict, unfitTimes: fitness.times,
             outages: fitness.outages)

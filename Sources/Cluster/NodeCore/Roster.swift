@@ -58,20 +58,4 @@ extension NodeCore {
             membership: membership, scheduling: state.scheduling, verdict: fitness.verdict,
             configured: raft?.configuration.members ?? [])
     }
-
-    /// Ends this process if it is a worker node and the cluster's feature level is too low to record that. Otherwise a
-    /// leader of an earlier release could make it a voter.
-    mutating func checkRoles() {
-        guard options.isWorker, isCurrent, usableLevel < FeatureLevel.nodeMarks else {
-            return health.lacksRolesSince = nil
-        }
-        let since: MonotonicTime = health.lacksRolesSince ?? now
-        health.lacksRolesSince = since
-        guard now - since >= .seconds(2) else { return }
-        fence(
-            CoterieError(
-                .conflict,
-                "a worker node needs feature level \(FeatureLevel.nodeMarks), and the cluster runs \(state.level)",
-                hint: "finish the upgrade of the other nodes, or start this one without --worker"))
-    }
 }

@@ -100,7 +100,7 @@ public struct SavedState: Sendable {
     public func beginning(at index: UInt64, keys: KeyRegister? = nil, node: NodeID? = nil, members: Int = 1) -> [UInt8]
     {
         var state = state
-        if let node, state.level >= FeatureLevel.awaitedNodes { state.scheduling.awaitNodes(members, founder: node) }
+        if let node { state.scheduling.awaitNodes(members, founder: node) }
         if let node { state.scheduling.moveStandalonePods(exceptFrom: node) }
         if let keys, keys.revision > state.credentials.keys.revision { state.credentials.restore(keys) }
         state.leases.releaseAll()

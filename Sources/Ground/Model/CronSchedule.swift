@@ -5,7 +5,7 @@ import CPure
 public struct CronSchedule: Hashable, Sendable {
     /// The schedule as it was written.
     public let text: String
-    /// The seconds of `@every PERIOD`. The cron fields are then ignored. Needs feature level 3.
+    /// The seconds of `@every PERIOD`. The cron fields are then ignored.
     public let period: UInt64?
     private let minutes: Field
     private let hours: Field
@@ -137,9 +137,4 @@ public struct CronSchedule: Hashable, Sendable {
         let isWeekday = weekdays.contains((day + 4) % 7)
         return days.isAny || weekdays.isAny ? isDay && isWeekday : isDay || isWeekday
     }
-}
-
-extension WorkloadRules {
-    /// Nodes below feature level 3 cannot read a schedule with a period.
-    public var needsLevel3: Bool { if case .schedule(let rules) = self { rules.schedule.period != nil } else { false } }
 }

@@ -45,9 +45,6 @@ extension PodSpec {
         }
     }
 
-    /// Whether the pod uses anything that releases before feature level 1 cannot read.
-    public var needsFeatureLevel: Bool { formatVersion > 1 || !volumeClaims.isEmpty }
-
     /// The oldest version of the format that can hold the pod.
     private var formatVersion: UInt8 {
         if needsLevel3 { return 7 }

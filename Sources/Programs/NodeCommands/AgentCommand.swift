@@ -225,13 +225,14 @@ package struct AgentCommand: ParsableCommand {
         return options
     }
 
-    /// Limits the agent's feature level, so that it treats the Raft log as an earlier release does. This is for tests
+    /// Limits the agent's feature level, so that it treats the Raft log as the previous release does. This is for tests
     /// of upgrades. Setting the variable on one node keeps the whole cluster at that level.
     private static func readLevel(_ options: inout AgentOptions) throws(CoterieError) {
         let variable = "COTERIE_FEATURE_LEVEL"
         guard let text = environment(variable) else { return }
-        guard let level = Int(text), (0...FeatureLevel.highest).contains(level) else {
-            throw CoterieError(.badInput, "\(variable) \(text): from 0 to \(FeatureLevel.highest) are possible")
+        guard let level = Int(text), (FeatureLevel.oldest...FeatureLevel.highest).contains(level) else {
+            throw CoterieError(
+                .badInput, "\(variable) \(text): from \(FeatureLevel.oldest) to \(FeatureLevel.highest) are possible")
         }
         options.highestLevel = level
     }

@@ -294,8 +294,7 @@ extension World {
         var spec = PodSpec(
             name: name, containers: [ContainerSpec(name: "main", image: "localhost/host", command: ["/bin/true"])],
             restartPolicy: client.generator.chance(0.5) ? .never : .always)
-        // Releases before the first feature level have no volume claims.
-        if settings.upgrade == nil, client.nextPod % 3 == 0 {
+        if client.nextPod % 3 == 0 {
             let use = VolumeClaimUse(name: "data", template: VolumeClaimTerms(bytes: 1))
             spec.volumes = [Volume(name: "data", source: .claim(use))]
         }

@@ -138,7 +138,7 @@ extension ClusterOracle {
     /// Called when a new entry is committed, after the replica has applied it.
     mutating func checkLevel(_ entry: LogEntry, _ applied: [SavedState.Applied], _ world: World) throws {
         for item in applied where !item.isReplay {
-            guard item.command.neededLevel <= replica.level else {
+            guard max(item.command.neededLevel, FeatureLevel.oldest) <= replica.level else {
                 throw Violation("entry \(entry.index) needs a higher feature level than \(replica.level)")
             }
             if case .level(.hold(let isHeld)) = item.command.command { levels.isHeld = isHeld }

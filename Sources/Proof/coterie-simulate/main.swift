@@ -73,8 +73,10 @@ struct Options {
             case "--trace": trace = true
             case "--levels":
                 levels = text().split(separator: ",").map { Int($0) ?? -1 }
-                guard levels == levels.sorted(), levels.allSatisfy((0...FeatureLevel.highest).contains) else {
-                    fail("--levels needs rising numbers up to \(FeatureLevel.highest)")
+                guard levels == levels.sorted(),
+                    levels.allSatisfy((FeatureLevel.oldest...FeatureLevel.highest).contains)
+                else {
+                    fail("--levels needs rising numbers from \(FeatureLevel.oldest) to \(FeatureLevel.highest)")
                 }
             case "--journal": journal = text()
             case "--keep-going": keepGoing = true

@@ -1,8 +1,6 @@
-// Keeps the causes (machine-readable reasons for failures and waits) in a job's record and commands compatible with
-// older releases, which cannot decode a field that they do not know. While the cluster is below the feature level of
-// causes, they are removed from commands. A client that follows a job gets the record without causes, and the causes
-// separately as JSON. The other fields of that feature level are treated in the same way: stopped attempts, unfit
-// nodes, and the output of a failed setup command. A follower gets the job's provenance separately too.
+// A client that follows a job gets its record without the causes (machine-readable reasons for failures and waits) and
+// several other fields, and gets those beside it as JSON. Clients and roots of release 0.7.0 expect them there, and clear
+// the record's own.
 import Model
 import Wire
 
@@ -43,33 +41,6 @@ extension JobEnd {
     }
 }
 
-extension ScatterJobCommand {
-    /// The command without causes and the other fields of their feature level; nil if the command has none of these.
-    public var withoutCauses: ScatterJobCommand? {
-        var hadCause: Bool = false
-        func remove(_ cause: inout Cause?) { if cause.take() != nil { hadCause = true } }
-        var plain: ScatterJobCommand = self
-        switch action {
-        case .commit(var commit):
-            remove(&commit.status.waitingCause)
-            commit.failures.changeCauses(remove)
-            hadCause = hadCause || commit.status.stoppedAttempts != .absent || !commit.status.unfitNodes.isEmpty
-            commit.status.stoppedAttempts = .absent
-            commit.status.unfitNodes = []
-            hadCause = hadCause || commit.status.directShards != 0
-            commit.status.directShards = 0
-            plain.action = .commit(commit)
-        case .finish(let epoch, var end):
-            end.changeCauses(remove)
-            hadCause = hadCause || !end.setupOutput.isEmpty
-            end.setupOutput = ""
-            plain.action = .finish(epoch: epoch, end)
-        default: break
-        }
-        return hadCause ? plain : nil
-    }
-}
-
 extension ScatterJob {
     /// Calls `change` for every field of the job that can hold a cause, always in the same order.
     fileprivate mutating func changeCauses(_ change: (inout Cause?) -> Void) {
@@ -80,9 +51,8 @@ extension ScatterJob {
 }
 
 extension ScatterJobUpdate {
-    /// A node's answer to a client that follows the job. The presence of the member `causes` also tells the client that
-    /// its commands may contain causes.
-    public func document(withCauses: Bool) -> JSONValue {
+    /// A node's answer to a client that follows the job.
+    public var document: JSONValue {
         var plain: ScatterJobUpdate = self
         var causes: [JSONValue] = []
         plain.job.changeCauses { causes.append(JSONValue($0.take()?.name)) }
@@ -98,7 +68,7 @@ extension ScatterJobUpdate {
         plain.job.pipelineFields = .absent
         if let error = job.provenance?.labelledError, !error.isEmpty { plain.job.end.failure?.error = error }
         var members: JSONMembers = .pairs(["update": .string(Base64.encode(plain.encoded))])
-        if withCauses { members.value("causes", .array(causes)) }
+        members.value("causes", .array(causes))
         members.text("references", unlessEmpty: references)
         members += job.status.explanations
         members.text("setupOutput", unlessEmpty: job.end.setupOutput)

@@ -100,7 +100,7 @@ extension ScatterJobMachine {
         let all: [Blob] =
             isUsedUp(job)
             ? sparingReaders(job.blobs.filter { !$0.isReleased }, of: job)
-            : releasableBlobs(of: job, for: request, level: FeatureLevel.clusterRoom)
+            : releasableBlobs(of: job, for: request, level: FeatureLevel.oldest)
         // What a job needs in order to be resumed goes only when a write waits.
         if job.retention.awaitsClient, tier == .spent {
             let dispensable: Set<ContentDigest> = job.dispensableDigests

@@ -99,11 +99,6 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
             field(130, &notes)
             field(140, &inheritedHeader)
         }
-
-        fileprivate var needsReferenceLevel: Bool {
-            !borrowed.isEmpty || !rows.isEmpty || segments.contains { !$0.homes.isEmpty }
-                || sourceFiles.contains { $0.resolvedBytes > 0 }
-        }
     }
 
     public struct Commit: TaggedRecord, Sendable {
@@ -138,10 +133,6 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
             field(112, &superseded)
             field(113, &difference)
         }
-
-        fileprivate var needsLevel4: Bool {
-            !referred.isEmpty || !superseded.isEmpty || !difference.isEmpty || batches.contains { $0.resolvedBytes > 0 }
-        }
     }
 
     public struct Retry: TaggedRecord, Sendable {
@@ -166,9 +157,6 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
             field(90, &changes)
             field(150, &keepsCheckpoints)
         }
-
-        /// The lowest feature level at which the log may contain this retry.
-        public var neededLevel: Int { max(changes.neededLevel, keepsCheckpoints == nil ? 0 : FeatureLevel.checkpoints) }
     }
 
     public struct Reclaim: TaggedRecord, Sendable {
@@ -211,46 +199,13 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         field(3, &action)
     }
 
-    /// The lowest feature level at which the log may contain this command.
+    /// The lowest feature level at which the log may contain this command; 0 if every cluster takes it.
     public var neededLevel: Int {
         switch action {
-        case .handOver, .release: FeatureLevel.clusterRoom
-        case .resume: FeatureLevel.resumedJobs
-        case .noteAttempts: FeatureLevel.attemptHistory
-        case .skim: FeatureLevel.skimmedResults
-        case .pin: FeatureLevel.workerImages
-        case .update: FeatureLevel.jobUpdates
-        case .checkpoint: FeatureLevel.checkpoints
         case .create(let job) where job.spec.environment.hasSealedValues || !job.plainPeers.isEmpty:
             FeatureLevel.sealedVariables
         case .retry(let retry) where retry.changes.environment.hasSealedValues: FeatureLevel.sealedVariables
-        case .create(let job) where job.spec.checkpoint != nil || job.checkpoints != .absent || job.steering != .absent:
-            FeatureLevel.checkpoints
-        case .commit(let commit) where commit.batches.contains { !$0.shortened.isEmpty }: FeatureLevel.checkpoints
-        case .create(let job) where job.image != .absent: FeatureLevel.workerImages
-        case .create(let job) where job.retention != .absent: FeatureLevel.clusterRoom
-        case .create(let job) where job.pipelineFields != .absent: FeatureLevel.wholePipelines
-        case .feed(let feed) where !feed.inheritedHeader.isEmpty: FeatureLevel.wholePipelines
-        case .feed(let feed) where feed.notes != .absent: FeatureLevel.provenance
-        case .create(let job) where job.chain != job.chain.withoutReferenceFields: FeatureLevel.sourceReferences
-        case .feed(let feed) where feed.needsReferenceLevel: FeatureLevel.sourceReferences
-        case .create(let job) where job.chain != .absent || job.spec.neededLevel >= FeatureLevel.chains:
-            max(job.spec.neededLevel, FeatureLevel.chains)
-        case .feed(let feed)
-        where feed.epoch > 0 || !feed.sourceFiles.isEmpty || feed.shardBytes > 0 || !feed.warnings.isEmpty:
-            FeatureLevel.chains
-        case .commit(let commit) where commit.needsLevel4: FeatureLevel.cacheReferences
-        case .create(let job) where [job.rootPod, job.leafPod].contains { $0?.needsLevel3 == true }:
-            FeatureLevel.hostResources
-        case .feed(let feed) where feed.isBase: FeatureLevel.fileLayers
-        case .create(let job) where job.spec.shardsAreFiles && !job.spec.grid.isEmpty: FeatureLevel.folderShards
-        case .create(let job): max(job.spec.neededLevel, FeatureLevel.replicatedJobs)
-        case .reclaim(let request) where !request.streams.isEmpty: FeatureLevel.retryProtection
-        case .reclaim(let request) where request.sparesCache: FeatureLevel.resultCache
-        case .commit(let commit) where commit.cacheKeys != .absent || commit.batches.contains { $0.reused > 0 }:
-            FeatureLevel.resultCache
-        case .retry(let retry): retry.neededLevel
-        default: FeatureLevel.replicatedJobs
+        default: 0
         }
     }
 

@@ -40,15 +40,12 @@ extension ScatterJobMachine {
         }
     }
 
-    /// Whether the request would release anything, so that a node does not fill the replicated log with useless
-    /// requests.
+    /// Whether the request would release anything.
     public func canReclaim(_ request: ScatterJobCommand.Reclaim, level: Int) -> Bool {
-        table.contains { canReclaim(request, from: $0, level: level) }
-    }
-
-    func canReclaim(_ request: ScatterJobCommand.Reclaim, from job: ScatterJob, level: Int) -> Bool {
-        request.owner ?? job.owner == job.owner
-            && releasableBlobs(of: job, for: request, level: level).contains { $0.holders.contains(request.node) }
+        table.contains { job in
+            request.owner ?? job.owner == job.owner
+                && releasableBlobs(of: job, for: request, level: level).contains { $0.holders.contains(request.node) }
+        }
     }
 
     func releasableBlobs(of job: ScatterJob, for request: ScatterJobCommand.Reclaim, level: Int) -> [Blob] {

@@ -11,8 +11,6 @@ public struct StorageShares: Sendable {
         public static let roomy: Int = 25
         /// Above this, a node moves copies to others, and data that nobody needs any more is released.
         public static let releaseSpent: Int = 30
-        /// Below ``FeatureLevel/clusterRoom``, the results of jobs with the cache are released above this.
-        public static let releaseCached: Int = 50
         /// Input may fill only this much, so that there is always room for its results.
         public static let input: Int = 60
         public static let result: Int = 85

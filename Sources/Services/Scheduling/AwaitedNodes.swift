@@ -26,8 +26,7 @@ public struct AwaitedNodes: Hashable, Sendable {
 }
 
 extension SchedulingMachine {
-    /// Starts waiting for the nodes' reports. Call it on the state that a restore or recovery starts from. Needs
-    /// feature level 3.
+    /// Starts waiting for the nodes' reports. Call it on the state that a restore or recovery starts from.
     /// - Parameter members: the number of voters and learners before the restore or recovery.
     public mutating func awaitNodes(_ members: Int, founder: NodeID) {
         // If an earlier restore is still waiting for nodes, keep its count, because `members` does not include the

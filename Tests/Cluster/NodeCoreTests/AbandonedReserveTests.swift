@@ -16,8 +16,8 @@ import Testing
         let follower: Int
         let wait: TimeSpan?
 
-        init(jobs: Int, wait: TimeSpan?, level: Int = FeatureLevel.highest) throws {
-            trio = try Trio(level: level)
+        init(jobs: Int, wait: TimeSpan?) throws {
+            trio = try Trio()
             leader = try #require(trio.leader)
             follower = (leader + 1) % 3
             self.wait = wait
@@ -64,10 +64,8 @@ import Testing
         #expect(scene.trio.cores[scene.leader].state.queues.totals.ready == 1)
     }
 
-    @Test(arguments: waits, [1, FeatureLevel.highest]) func theRepeatMayBeAbandonedToo(wait: TimeSpan?, level: Int)
-        throws
-    {
-        var scene = try Scene(jobs: 1, wait: wait, level: level)
+    @Test(arguments: waits) func theRepeatMayBeAbandonedToo(wait: TimeSpan?) throws {
+        var scene = try Scene(jobs: 1, wait: wait)
         for _ in 0..<3 {
             scene.abandon()
             scene.trio.run(.milliseconds(20))

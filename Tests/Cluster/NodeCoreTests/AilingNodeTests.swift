@@ -13,8 +13,8 @@ import Testing
         let leader: Int
         let node: Int
 
-        init(level: Int = 2, timeToRun: UInt64 = 3_600_000, endsWithAgent: Bool = false) throws {
-            trio = try Trio(level: level)
+        init(timeToRun: UInt64 = 3_600_000, endsWithAgent: Bool = false) throws {
+            trio = try Trio()
             leader = try #require(trio.leader)
             node = (leader + 1) % 3
             trio.cordon(allBut: node, true)
@@ -89,12 +89,6 @@ import Testing
         scene.trio.cores[scene.leader].handle(.peerLost(Trio.id(scene.node), crashed: true), now: scene.trio.now)
         scene.trio.run(.seconds(1))
         #expect(scene.kept.isEmpty && scene.reserved == 0)
-    }
-
-    @Test func belowLevelTwoThereIsNoGracePeriod() throws {
-        var scene = try Scene(level: 1)
-        scene.silence()
-        #expect(scene.kept.isEmpty)
     }
 
     private func place(_ count: Int, _ ailments: [Ailment?]) throws -> [PodRecord] {

@@ -1,5 +1,4 @@
 import Consensus
-import Credentials
 import Model
 import Protocol
 import Testing
@@ -10,6 +9,7 @@ import Wire
 
 /// Nodes of two releases in one cluster, and the level that decides what its log may contain.
 @Suite struct ClusterLevelTests {
+    private static let (old, new) = (FeatureLevel.oldest, FeatureLevel.highest)
     private static let next = FeatureLevel.highest + 1
 
     /// Puts jobs at a node, all of which must be acknowledged in time.
@@ -40,17 +40,17 @@ import Wire
     }
 
     @Test func theLevelRisesWhenTheLastNodeHasTheNextRelease() throws {
-        var trio = try Trio(level: 0)
+        var trio = try Trio(level: Self.old)
         var number: UInt32 = 0
-        #expect(levels(trio) == [0, 0, 0])
+        #expect(levels(trio) == [Self.old, Self.old, Self.old])
         // One of them returns to the release before, which is possible as long as another one runs it.
-        for (node, level) in [(0, 1), (1, 1), (0, 0), (0, 1)] {
+        for (node, level) in [(0, Self.new), (1, Self.new), (0, Self.old), (0, Self.new)] {
             try replace(node, with: level, &number, &trio)
-            #expect(levels(trio) == [0, 0, 0])
+            #expect(levels(trio) == [Self.old, Self.old, Self.old])
         }
         #expect(try document(trio, 0)?["waitsFor"] == ["n2"])
-        try replace(2, with: 1, &number, &trio)
-        #expect(levels(trio) == [1, 1, 1])
+        try replace(2, with: Self.new, &number, &trio)
+        #expect(levels(trio) == [Self.new, Self.new, Self.new])
         #expect(try document(trio, 0)?["waitsFor"] == [])
         #expect(trio.ended.allSatisfy { $0 == nil })
     }
@@ -110,30 +110,31 @@ import Wire
     }
 
     @Test func commandsThatNeedTheNextLevelWaitOrAreRefused() throws {
-        var trio = try Trio(level: 0)
+        var trio = try Trio(level: Self.old)
         var number: UInt32 = 0
-        let revoke = StateCommand.credential(.revoke(CredentialID(1)))
-        try replace(0, with: 1, &number, &trio)
-        let refused = trio.ask(revoke, 2_000, at: 0)
+        func ask(_ channel: UInt32) -> RequestID {
+            var command = ClientCommand(
+                session: SessionID(high: 9, low: 9), sequence: UInt64(channel), firstOutstanding: 1,
+                command: .scheduling(.createPods([], owner: nil)))
+            command.isFromGuest = true
+            let id = RequestID(connection: 9, channel: channel)
+            trio.cores[0].submit(command, origin: .request(id))
+            return id
+        }
+        try replace(0, with: Self.new, &number, &trio)
+        let refused = ask(1)
         trio.settle()
         let error = try #require(trio.failure(refused))
         #expect(error.code == .conflict && error.hint?.contains("n1, n2") == true, "\(error)")
-        try replace(1, with: 1, &number, &trio)
-        try replace(2, with: 1, &number, &trio)
-        let done = trio.ask(revoke, 2_001, at: 0)
+        try replace(1, with: Self.new, &number, &trio)
+        try replace(2, with: Self.new, &number, &trio)
+        let done = ask(2)
         trio.run(.milliseconds(50))
         #expect(trio.isDone(done))
         // The first moments of a cluster: the client asks again by itself.
         let core = try LineageTests.core(member: false)
-        #expect(core.levelRefusal(needing: revoke.neededLevel)?.code == .noLeader)
+        #expect(core.levelRefusal(needing: Self.new)?.code == .noLeader)
         #expect(core.levelRefusal(needing: StateCommand.tick.neededLevel) == nil)
-    }
-
-    @Test(arguments: [1, 2]) func aRevocationNeedsLevelTwo(level: Int) throws {
-        var trio = try Trio(level: level)
-        let asked = trio.ask(.lease(.revoke(key: "election/e", token: 1)), 1, at: 0)
-        trio.run(.milliseconds(50))
-        #expect(level == 2 ? trio.isDone(asked) : trio.failure(asked)?.code == .conflict)
     }
 
     @Test func aStateBeginsWithItsLevel() throws {
@@ -163,16 +164,18 @@ import Wire
         }
     }
 
-    @Test func aNodeSaysItsLevelWhereOlderOnesDoNotLook() throws {
+    @Test func nodesAndClientsSayTheirLevel() throws {
         let meta = GossipMeta(state: .member, expect: 3, level: 7)
         #expect(GossipMeta(decoding: meta.encoded) == meta)
-        let before = GossipMeta(state: .member, expect: 3)
-        #expect(meta.encoded.starts(with: before.encoded))
-        #expect(GossipMeta(decoding: before.encoded)?.level == 0)
+        // Release 0.7.0 may end after the level.
+        #expect(
+            GossipMeta(decoding: [1, 1, 3] + [UInt8](repeating: 0, count: 5) + meta.encoded[8..<16] + [0, 0, 0, 7])
+                == meta)
         let process = ProcessIdentity(run: RunID(rawValue: 1), name: "n", address: .loopback(port: 1))
-        let hello = Hello(role: .node(Trio.id(0), incarnation: 1, cluster: "c"), process: process, level: 7)
+        let hello = Hello(role: .node(Trio.id(0), incarnation: 1, cluster: "c", process: process), level: 6)
         #expect(try Hello(decoding: hello.encoded) == hello)
-        #expect(try Hello(decoding: Array(hello.encoded.dropLast())).level == 0)
+        #expect(try Hello(decoding: Hello(role: .client).encoded).level == FeatureLevel.highest)
+        #expect(try Hello(decoding: [1, 1, 2]).refusalOfClient == nil, "a client of release 0.7.0")
     }
 
     @Test func aNodeOfTheReleaseBeforeIsRefusedWithTheReason() throws {

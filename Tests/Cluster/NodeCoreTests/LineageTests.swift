@@ -116,10 +116,7 @@ import Wire
         #expect(Lineage(rawValue: 0xFFFF << 48).successor(using: &generator) == nil)
     }
 
-    /// Versions of Coterie that know no histories belong to the original one.
-    @Test func aStandingWithoutAHistoryIsRead() throws {
-        let gossipMeta = GossipMeta(state: .member, expect: 3, httpPort: 1, queuePort: 2, cordoned: true)
-        #expect(GossipMeta(decoding: Array(gossipMeta.encoded.dropLast(8))) == gossipMeta)
+    @Test func gossipNamesTheHistory() throws {
         let later = GossipMeta(state: .member, expect: 3, lineage: LineageTests.later)
         #expect(GossipMeta(decoding: later.encoded) == later)
     }

@@ -371,11 +371,10 @@ private struct World {
         #expect(world.kinds == ["nodeUnhealthy"] + Array(repeating: "noWorkers", count: ProblemList.limitPerKind))
     }
 
-    @Test func aMissingNftIsNoAilmentForOlderNodes() throws {
+    @Test func aMissingNftIsNoAilment() throws {
         var meta = GossipMeta(state: .member, expect: 1)
         meta.lacksNftables = true
         #expect(GossipMeta(decoding: meta.encoded) == meta)
-        let older = try #require(GossipMeta(decoding: meta.encoded.dropLast()))
-        #expect(older.ailment == nil && !older.lacksNftables)
+        #expect(GossipMeta(decoding: meta.encoded)?.ailment == nil)
     }
 }

@@ -115,12 +115,9 @@ import Testing
         #expect(GossipMeta(decoding: older.encoded) == older)
     }
 
-    @Test func theCapacityForPodsIsToldInGossipWhereOlderBuildsDoNotLook() {
+    @Test func theCapacityForPodsIsToldInGossip() {
         let capacity = ResourceAmounts(memoryBytes: 8 << 30, cpuMilli: 4_000)
         let meta = GossipMeta(state: .member, expect: 3, level: 1, keepsPods: true, capacity: capacity)
         #expect(GossipMeta(decoding: meta.encoded) == meta)
-        let older = GossipMeta(state: .member, expect: 3, level: 1, keepsPods: true)
-        #expect(meta.encoded.starts(with: older.encoded))
-        #expect(GossipMeta(decoding: older.encoded)?.capacity == ResourceAmounts())
     }
 }

@@ -126,9 +126,10 @@ import Testing
         #expect(trio.cores[first].state.queues.job(3)?.state == .ready)
     }
 
-    /// At level 5 no follower can ask for the leader's time, so the stamps alone must correct it.
+    /// No follower can ask for the leader's time, so the stamps alone must correct it.
     @Test func aDelayOutlastsTheFirstLeaderAfterARestartOfAll() throws {
-        var trio = try Trio(level: FeatureLevel.clockComparison - 1)
+        var trio = try Trio()
+        trio.loses = { _, _, kind in kind == .clockAsk }
         // The second entry stores that the first is committed, so that a node applies it as it starts.
         for number: UInt32 in 1...2 {
             _ = trio.put(number, at: 0)
@@ -174,17 +175,5 @@ import Testing
         let index = trio.cores[0].state.appliedIndex
         trio.run(.seconds(3))
         #expect(trio.cores[0].state.appliedIndex == index)
-    }
-
-    @Test func belowLevel2TheLogKeepsItsOldForm() throws {
-        var trio = try Trio(level: 1)
-        setClocks(&trio)
-        _ = trio.put(1, at: 0)
-        let cancel = trio.ask(.cancel(id: 1), 2, at: 0)
-        trio.run(.milliseconds(50))
-        #expect(trio.failure(cancel)?.code == .conflict && !trio.cores[0].takesQueuePipelines)
-        let entries = trio.disks[0].log.entries.filter { $0.kind == .command }
-        #expect(entries.count >= 2 && entries.allSatisfy { $0.payload.first == 1 })
-        #expect(!trio.cores[0].state.queues.isAtLevel2)
     }
 }

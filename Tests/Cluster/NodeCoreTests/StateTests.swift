@@ -53,7 +53,6 @@ import Wire
         let first = state.apply(try LogPayload(decoding: payload.encoded), index: 1)
         state = try ReplicatedState(decoding: state.encoded)
         for other in [put(1, first: 1, fingerprint: 9), put(2, first: 1, fingerprint: 9)] {
-            #expect(other.neededLevel == 3)
             #expect(StateTests.apply(&state, other, index: 2)[0].result.encoded == StateResult.stale.encoded)
         }
         #expect(state.earlierReply(to: put(1, first: 1, fingerprint: 7))?.encoded == first[0].result.encoded)

@@ -93,6 +93,8 @@ struct Trio {
         options.raft.run = RunID(rawValue: UInt64(node) << 32 | disk.starts)
         options.queueMemory = queueMemory[node]
         options.highestLevel = levels[node]
+        // The releases before level 8 work at any level.
+        if levels[node] < 8 { options.oldestLevel = 0 }
         options.connectionHolders = ConnectionHolders(run: UInt32(node * 100) + UInt32(disk.starts))
         adjust(&options)
         let recovery = NodeRecovery(

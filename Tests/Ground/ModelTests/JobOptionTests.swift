@@ -38,11 +38,4 @@ import Testing
         #expect(refusing { $0.csv = true } == [.commandLine, .manifest, .swift])
         #expect(refusing { $0.shell = "" }.count == 4)
     }
-
-    @Test func onlyNewOptionsRaiseTheFeatureLevel() throws {
-        #expect(try options(.http) { ($0.retries, $0.okExit) = (0, [1]) }.spec(id: "j").neededLevel == 1)
-        #expect(try options(.http) { $0.setup = "make" }.spec(id: "j").neededLevel == 2)
-        #expect(try options(.http) { $0.outputHeader = 0 }.spec(id: "j").neededLevel == 3)
-        #expect(try options(.http) { $0.shell = "bash" }.spec(id: "j").neededLevel == 3)
-    }
 }

@@ -88,7 +88,6 @@ extension JobBench {
 
     @Test func aFileStaysUntilItsWholeGridIsDone() {
         var bench = JobBench(.arguments) { ($0.spec.shardsAreFiles, $0.spec.grid) = (true, ["n=1..3"]) }
-        #expect(ScatterJobCommand("j", key: 0, .create(bench.job)).neededLevel == 3)
         bench.feed([(10, 1, 10), (10, 3, 10)], isLast: true)
         bench.settle(done: [0, 1])
         bench.reclaim()

@@ -31,7 +31,7 @@ import Wire
         jobs.submit("b", each: ["a"])
         jobs.succeed("a")
         jobs.refer("b", to: jobs["a"].outputBlobs)
-        let document = ScatterJobUpdate(of: jobs["b"], segments: 0, batches: 0, now: 0).document(withCauses: true)
+        let document = ScatterJobUpdate(of: jobs["b"], segments: 0, batches: 0, now: 0).document
         var follower = ScatterJob.absent
         try #require(ScatterJobUpdate(document: document)).apply(to: &follower)
         #expect(follower.chain == jobs["b"].chain && follower.input == jobs["b"].input && follower.hasReferenceShards)

@@ -32,7 +32,7 @@ extension Jobs {
             ScatterJobCommand($0.job.id, key: $0.job.key, .handOver($0.blobs, from: node(1)))
         }
         for command in moves + plan.releases {
-            #expect((try? ScatterJobCommand(encoded: command.encoded)) == command && command.neededLevel == 6)
+            #expect((try? ScatterJobCommand(encoded: command.encoded)) == command)
             #expect(send(command.id, command.action) == .done)
         }
     }
@@ -213,7 +213,7 @@ extension Jobs {
         jobs.submit("a") { $0.cache = true }
         jobs.submit("b") { ($0.cache, $0.intermediate) = (true, true) }
         #expect(jobs.machine.cachePeers(of: jobs["b"], context: nil).map(\.id) == ["a"])
-        let document = ScatterJobUpdate(of: jobs["b"], segments: 0, batches: 0, now: 0).document(withCauses: true)
+        let document = ScatterJobUpdate(of: jobs["b"], segments: 0, batches: 0, now: 0).document
         let bytes = try #require(Base64.decode(document["update"]?.stringValue ?? ""))
         #expect(try ScatterJobUpdate(encoded: bytes).job.pipelineFields == .absent)
         #expect(ScatterJobUpdate(document: document)?.job.spec.intermediate == true)

@@ -23,10 +23,10 @@ import Wire
         #expect(bench.send(.retry(.absent)).error?.code == (isRefused ? .conflict : nil))
     }
 
-    @Test func anOlderClientGetsTheRecordWithoutCauses() throws {
+    @Test func aClientGetsTheCausesBesideTheRecord() throws {
         let new = streamJob(endingWith: JobEnd(.failed, because: "why", cause: .misalignedAnswers)).job
         let old = streamJob(endingWith: JobEnd(.failed, because: "why")).job
-        let document = ScatterJobUpdate(of: new, segments: 0, batches: 0, now: 0).document(withCauses: true)
+        let document = ScatterJobUpdate(of: new, segments: 0, batches: 0, now: 0).document
         let released = ScatterJobUpdate(of: old, segments: 0, batches: 0, now: 0).encoded
         #expect(document["update"]?.stringValue == Base64.encode(released))
         var copy = ScatterJob.absent

@@ -77,7 +77,6 @@ struct Jobs {
             !each.isEmpty, sources.first, Array(sources.dropFirst())
         )
         seed.chain.after = after.map { JobSource(id: $0, key: self[$0].key) }
-        #expect(ScatterJobCommand(id, key: 0, .create(seed)).neededLevel == (intermediate ? 6 : 5))
         let result = send(id, .create(seed))
         var feed = ScatterJobCommand.Feed()
         (feed.opens, feed.isLast) = (true, true)

@@ -48,10 +48,6 @@ import Testing
         bench.reclaim()
         #expect(bench.job.hasReleasedResults)
         #expect(bench.send(.retry(.absent)) == .done)
-        var request = ScatterJobCommand.Reclaim(node: node(1), bytes: 1, owner: nil)
-        #expect(ScatterJobCommand("", key: 0, .reclaim(request)).neededLevel == 2)
-        request.streams = [7]
-        #expect(ScatterJobCommand("", key: 0, .reclaim(request)).neededLevel == 3)
     }
 
     @Test func resultsAreGivenUpOnlyIfThatMakesEnoughRoom() {

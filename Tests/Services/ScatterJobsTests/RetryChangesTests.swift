@@ -29,8 +29,6 @@ import Wire
             ($0.memoryBytes, $0.cpuMilli, $0.deadline, $0.shardTimeout) = (8 << 30, 1_500, .zero, .seconds(7_200))
             ($0.retries, $0.environment) = (0, ["B": "2"])
         }
-        #expect(ScatterJobCommand("j", key: 7, action).neededLevel == 3)
-        #expect(ScatterJobCommand("j", key: 7, retry { _ in }).neededLevel == 2)
         #expect(bench.send(action) == .done)
         let (spec, leaf) = (bench.job.spec, try #require(bench.job.leafPod?.containers.first?.resources))
         #expect(spec.deadline == nil && spec.shardTimeout == .seconds(7_200) && spec.retries == 0)
@@ -46,7 +44,6 @@ import Wire
         }
         bench.finish(.failed)
         let action = retry { $0.nodeSelector = ["zone": "b"] }
-        #expect(ScatterJobCommand("j", key: 7, action).neededLevel == 4)
         #expect(bench.send(action) == .done && bench.job.spec.nodeSelector == ["zone": "b"])
         #expect(bench.job.leafPod?.nodeSelector == ["zone": "b", "template": "yes"])
         #expect(bench.job.rootPod?.nodeSelector == [:])

@@ -386,9 +386,7 @@ extension AccessFacts {
 }
 
 extension ReplicatedState: AccessFacts {
-    package func cronJob(ofPod name: String) -> String? {
-        level >= FeatureLevel.cronJobOwners ? scheduling.pod(named: name).flatMap(scheduling.cronJob) : nil
-    }
+    package func cronJob(ofPod name: String) -> String? { scheduling.pod(named: name).flatMap(scheduling.cronJob) }
     package func claims(of credential: CredentialID) -> [Claim]? { credentials[credential]?.claims }
     package func claims(ofPod name: String) -> [Claim] { scheduling.pod(named: name)?.spec.claims ?? [] }
     package func owner(ofPod name: String) -> PodOwner? { scheduling.pod(named: name)?.owner }

@@ -60,8 +60,7 @@ extension ReplicatedState {
     /// Turns the acknowledgement of somebody else's result into a skim, because its owner has still not seen it.
     func attributing(_ command: ClientCommand, to authority: Authority) -> ClientCommand {
         guard case .scatter(let sent) = command.command, case .deliver(let position, true, let run) = sent.action,
-            level >= FeatureLevel.skimmedResults, let owner = owner(ofJob: sent.id),
-            !authority.owns(jobsOf: owner, self)
+            let owner = owner(ofJob: sent.id), !authority.owns(jobsOf: owner, self)
         else { return command }
         var skim: ClientCommand = command
         skim.command = .scatter(ScatterJobCommand(sent.id, key: sent.key, .skim(position: position, run: run)))

@@ -24,9 +24,9 @@ public struct AbandonedReserve: Sendable {
 
     var firstRelease: CommandIdentity { CommandIdentity(session: session, sequence: 1) }
 
-    func releases(level: Int) -> [ClientCommand] {
+    var releases: [ClientCommand] {
         zip(firstRelease.sequence..., jobs).map { sequence, job in
-            ClientCommand(session: session, sequence: sequence, firstOutstanding: 1, command: job.release(level: level))
+            ClientCommand(session: session, sequence: sequence, firstOutstanding: 1, command: job.release)
         }
     }
 
@@ -39,10 +39,5 @@ public struct AbandonedReserve: Sendable {
 
 extension ReservedJob {
     /// The command that makes this job ready again, because no worker has received it.
-    func release(level: Int) -> StateCommand {
-        .queue(
-            level >= FeatureLevel.queueOutcomes
-                ? .giveBack(id: id, lease: lease, delayMilliseconds: 0)
-                : .release(id: id, lease: lease, priority: priority, delayMilliseconds: 0))
-    }
+    var release: StateCommand { .queue(.giveBack(id: id, lease: lease, delayMilliseconds: 0)) }
 }

@@ -60,8 +60,6 @@ struct CommandRouter: Sendable {
     private(set) var leading: LeaderCommands
     private(set) var reads = LinearizableReads()
     private var lastID: UInt64
-    /// The cluster's feature level at the last routing.
-    private var level = 0
     /// Since when no leader is known; nil while there is one.
     private var leaderlessSince: MonotonicTime? = .zero
     /// The effects for the node to carry out, in order. The node empties the list with ``removeEffects()``.
@@ -146,7 +144,6 @@ struct CommandRouter: Sendable {
     /// Gives the unsent commands to the leader, and sends again what is overdue. If this node leads, the commands
     /// gather for the log.
     mutating func route(_ state: ReplicatedState, _ around: Surroundings) {
-        level = state.level
         sweep(state, around)
         switch around.leader {
         case .unknown: refuseNewCommands(around)
@@ -304,7 +301,7 @@ struct CommandRouter: Sendable {
     /// Releases jobs that were reserved after the client's wait had ended, so that the next worker gets them.
     private mutating func giveBack(_ result: StateResult, now: MonotonicTime) {
         guard case .queue(.reserved(let jobs)) = result else { return }
-        for job in jobs { submit(job.release(level: level), origin: .own, now: now) }
+        for job in jobs { submit(job.release, origin: .own, now: now) }
     }
 
     mutating func jobsReady(_ count: Int, in tube: String) { leading.jobsReady(count, in: tube) }

@@ -216,7 +216,7 @@ struct LeaderCommands: Sendable {
         guard !held.isEmpty, var known = held.removeValue(forKey: key) else { return nil }
         bodyBytes -= known.addedBytes
         known.addedBytes = 0
-        if known.origins.isEmpty, !applied.isReplay { releaseJobs(of: applied, level: state.level) }
+        if known.origins.isEmpty, !applied.isReplay { releaseJobs(of: applied) }
         // The result `stale` means that the client's session had already given up this acquire, so it was not executed.
         // The lease is still free, so wake the next waiter.
         if case .stale = applied.result, let lease = applied.command.command.waitedLease, state.leases.isFree(lease) {
@@ -252,9 +252,9 @@ struct LeaderCommands: Sendable {
 
     /// Releases jobs that were reserved for a client that is gone, so that the next worker gets them. The releases are
     /// never passed to the next leader, which may have given the reply to a repeated reserve before they arrive.
-    private mutating func releaseJobs(of applied: ReplicatedState.Applied, level: Int) {
+    private mutating func releaseJobs(of applied: ReplicatedState.Applied) {
         guard let abandoned = AbandonedReserve(session: applied.command.session, reply: applied.result) else { return }
-        for release in abandoned.releases(level: level) {
+        for release in abandoned.releases {
             held[CommandIdentity(release)] = Held(origins: [], stage: .proposed(waitUntil: nil))
             gathered.add(release)
         }

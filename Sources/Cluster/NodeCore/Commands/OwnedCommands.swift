@@ -208,8 +208,7 @@ struct OwnedCommands: Sendable {
 
     // MARK: - Sending again
 
-    /// Sends an applied command again soon, unless the leader replies first. Leaders of 0.6.0 and earlier reply only
-    /// then, because they expect this node to answer from its own log.
+    /// Sends an applied command again soon, unless the leader replies first. The leader that wrote it may be gone.
     mutating func awaitReply(_ id: UInt64, now: MonotonicTime) {
         if let place = commands.index(forKey: id) { sendAgain(place, at: now + .milliseconds(50)) }
     }

@@ -107,11 +107,9 @@ extension NodeCore {
         }
         .map { ($0, GossipMeta(decoding: $0.meta)) }
         let taken: Set<SocketAddress> = Set(members.filter(\.member.state.isPresent).map(\.member.address))
-        // Earlier releases would count a test connection as an intrusion attempt.
-        let watched: [GossipMember] = members.filter { $0.meta?.level ?? 0 >= FeatureLevel.nodeMarks }.map(\.member)
-            .filter {
-                $0.id != options.id && ($0.state.isPresent || $0.state == .dead && !taken.contains($0.address))
-            }
+        let watched: [GossipMember] = members.map(\.member).filter {
+            $0.id != options.id && ($0.state.isPresent || $0.state == .dead && !taken.contains($0.address))
+        }
         fitness.links.follow(watched)
         fitness.fenced.formIntersection(watched.map(\.id))
         let reports: [NodeVerdict.Report] = members.filter(\.member.state.isPresent).map { member, meta in

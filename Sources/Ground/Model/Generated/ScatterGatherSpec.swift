@@ -226,44 +226,4 @@ public struct ScatterGatherSpec: Hashable, Sendable {
         self.files = files
         self.input = input
     }
-
-    /// The lowest feature level that has all options of this job.
-    public var neededLevel: Int {
-        if checkpoint != nil { return 7 }
-        if intermediate != false { return 6 }
-        if eachJobs != [] { return 5 }
-        if afterJobs != [] { return 5 }
-        if streamTagged != false { return 4 }
-        if strict != false { return 4 }
-        if refresh != false { return 4 }
-        if fromJob != nil { return 4 }
-        if fromFiles != [] { return 4 }
-        if fileFrom != [] { return 4 }
-        if copyFiles != false { return 4 }
-        if failFast != false { return 3 }
-        if outputHeader != nil { return 3 }
-        if cacheSetup != false { return 3 }
-        if shell != nil { return 3 }
-        if shardsAreRows != false { return 3 }
-        if fileColumns != [] { return 3 }
-        if cache != false { return 3 }
-        if here != nil { return 3 }
-        if resources.gpus != 0 { return 3 }
-        if streamLeaf != false { return 2 }
-        if streamFrames != false { return 2 }
-        if setup != nil { return 2 }
-        if environment != [:] { return 2 }
-        if copies != 0 { return 2 }
-        if keep != TimeSpan.seconds(7 * 86_400) { return 2 }
-        if grid != [] { return 2 }
-        if csv != false { return 2 }
-        if header != nil { return 2 }
-        if recordStart != nil { return 2 }
-        if recordLines != nil { return 2 }
-        if nulTerminated != false { return 2 }
-        if decompress != nil { return 2 }
-        if resources.cpuMilli != 0 { return 2 }
-        if resources.memoryBytes != 0 { return 2 }
-        return shardsAreFiles ? 2 : 1
-    }
 }

@@ -30,8 +30,7 @@ struct ScatterLedger {
         /// For each run, the longest sequence of outputs that any reader has read from the beginning. Other readers
         /// must get the same sequence.
         var outputs: [Int: [Output]] = [:]
-        /// Whether a node has asked to reclaim the disk space of this job's results. From feature level 3 on, such a
-        /// request names the job; below that level it may affect any job.
+        /// Whether a node has asked to reclaim the disk space of this job's results, by name.
         var wasAskedForRoom = false
         /// Whether the job's record showed released results after the last log entry.
         var hasReleasedResults = false
@@ -55,7 +54,7 @@ struct ScatterLedger {
 
     /// Notes a command that was executed for the first time.
     mutating func executed(
-        _ item: SavedState.Applied, level: Int, values: [ContentDigest: [Int: UInt64]],
+        _ item: SavedState.Applied, values: [ContentDigest: [Int: UInt64]],
         statistics: inout World.Statistics
     ) throws {
         guard case .scheduling(let result) = item.result else { return }
@@ -97,14 +96,14 @@ struct ScatterLedger {
                 statistics.removedIntermediates += 1
             }
         case (.retry, .done):
-            if level >= FeatureLevel.retryProtection, jobs[id]?.hasReleasedResults == true {
+            if jobs[id]?.hasReleasedResults == true {
                 throw Violation("gather \(id): a retry is accepted that cannot give the whole result")
             }
             jobs[id]?.hasRoot = false
             jobs[id]?.run += 1
             statistics.retriedGathers += 1
         case (.reclaim(let request), .done):
-            for (id, job) in jobs where level < FeatureLevel.retryProtection || request.streams.contains(job.key) {
+            for (id, job) in jobs where request.streams.contains(job.key) {
                 jobs[id]?.wasAskedForRoom = true
             }
             statistics.reclaims += 1
@@ -232,7 +231,7 @@ extension ClusterOracle {
         guard world.settings.scatterJobs else { return }
         let scene = world.scatter
         for item in applied where !item.isReplay {
-            try scene.ledger.executed(item, level: replica.level, values: scene.values, statistics: &world.statistics)
+            try scene.ledger.executed(item, values: scene.values, statistics: &world.statistics)
             try scene.checkpoints.executed(item, statistics: &world.statistics)
             if world.settings.chainsJobs {
                 try scene.chains.executed(item, values: scene.values, statistics: &world.statistics)

@@ -25,7 +25,6 @@ final class SimulatedContent {
     /// When a write last failed because too few nodes had room, and this node was full.
     var refusedAt: MonotonicTime?
     var process: SimulatedStoreProcess?
-    var search: ReclaimSearch = ReclaimSearch()
     /// Other files fill the disk until this time.
     var fullUntil: MonotonicTime = .zero
     /// The names of the files that were handed over and not written since, by the key of their job.

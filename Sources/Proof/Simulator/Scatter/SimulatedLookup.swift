@@ -44,8 +44,7 @@ extension World {
             guard places.joined().allSatisfy({ place in holders.contains { $0.key == peers[place.peer].key } }) else {
                 throw Violation("gather \(job.id): the index of the cache overlooks a result")
             }
-            let refers: Bool = view.level >= FeatureLevel.cacheReferences
-            guard try reuse(places, among: peers, refers: refers, for: root, in: &commit) else { return nil }
+            guard try reuse(places, among: peers, for: root, in: &commit) else { return nil }
         }
         root.lookedUp = end
         guard commit.batches.isEmpty else { return .commit(commit) }
@@ -76,7 +75,7 @@ extension World {
     /// Adds to the commit a batch with the cached results that can be read. Returns false if there is no disk space for
     /// the batch.
     private func reuse(
-        _ places: [[CacheIndex.Place]], among peers: [ScatterJob], refers: Bool, for root: SimulatedRoot,
+        _ places: [[CacheIndex.Place]], among peers: [ScatterJob], for root: SimulatedRoot,
         in commit: inout ScatterJobCommand.Commit
     ) throws -> Bool {
         let host: Int = root.place.host
@@ -88,7 +87,6 @@ extension World {
             }
             guard let hit = hits.first else { continue }
             values[shard] = hit.value
-            guard refers else { continue }
             bodies[shard] = hit.body.digest
             guard !commit.referred.contains(where: { $0.digest == hit.body.digest }) else { continue }
             guard let linked = try link(hit.body, to: root.job, through: host) else { return false }
@@ -97,12 +95,12 @@ extension World {
         guard !values.isEmpty else { return true }
         let size: Int = SimulatedRoot.resultBytes * values.count
         guard let blob = try store(values, size: size, as: .next, of: root.job, through: host) else { return false }
-        if refers { scatter.chains.bodies[blob.digest] = bodies }
+        scatter.chains.bodies[blob.digest] = bodies
         var batch = ResultBatch()
         batch.blobs = [blob]
         batch.done = ShardSet(values.keys.sorted())
         batch.reused = values.count
-        batch.resolvedBytes = refers ? size : 0
+        batch.resolvedBytes = size
         commit.batches = [batch]
         commit.position = root.position
         commit.status = root.told.status

@@ -92,9 +92,7 @@ extension World {
                 id: id, owner: owner, keepsCheckpoints: settings.keepsCheckpoints, using: &client.generator)
             // Jobs with `here` belong to the operator. Simulations without faults get no such jobs, because their
             // starvation check covers only the two credentials in `owners`.
-            let mayShare: Bool =
-                !settings.isHealthy && !settings.keepsCheckpoints
-                && hosts.allSatisfy { $0.level >= FeatureLevel.leafLeases }
+            let mayShare: Bool = !settings.isHealthy && !settings.keepsCheckpoints
             if mayShare, settings.hasLongOutages || client.generator.chance(0.25) { submission.shareDirectory() }
             scatter.submissions[client.index] = submission
             scatter.ownerOfJob[submission.job.key] = submission.job.owner
@@ -107,9 +105,8 @@ extension World {
         let job = submission.job
         switch submission.stage {
         case .creating:
-            // Without a result, the command is sent again; that also happens while the cluster's feature level is below
-            // 2. Any result counts as success: if the job exists already, an earlier unanswered attempt of this client
-            // created it.
+            // Without a result, the command is sent again. Any result counts as success: if the job exists already, an
+            // earlier unanswered attempt of this client created it.
             ask(client, about: job, .create(job)) { if $0 != nil { submission.stage = .feeding } }
         case .feeding:
             // Sometimes read results before feeding more, because the job's own results may occupy the disk space that

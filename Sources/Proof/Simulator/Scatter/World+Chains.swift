@@ -27,16 +27,14 @@ extension World {
 
     private func newChainedJob(of client: SimulatedClient, beside kept: [Submission]) -> Submission {
         let created: [Submission] = kept.filter { $0.stage != .creating }
-        let hasLevel: Bool = oracle.replica.level >= FeatureLevel.chains
         func source(_ probability: Double) -> Submission? {
-            hasLevel && client.generator.chance(probability) ? created.randomElement(using: &client.generator) : nil
+            client.generator.chance(probability) ? created.randomElement(using: &client.generator) : nil
         }
         let input: Submission? = source(settings.hasUnequalDisks ? 0.7 : 0.3)
         let files: Submission? = source(0.15)
-        let hasReferences: Bool = oracle.replica.level >= FeatureLevel.sourceReferences
-        let after: Submission? = hasReferences ? source(0.1) : nil
+        let after: Submission? = source(0.1)
         var each: [Submission] = []
-        if let input, hasReferences, client.generator.chance(0.5) {
+        if let input, client.generator.chance(0.5) {
             // Join the job whose shards the first source continues, if it is still there.
             each = [input] + created.filter { input.job.chain.isEach && input.job.chain.input?.key == $0.job.key }
         }
@@ -47,12 +45,10 @@ extension World {
             name: id, leaf: World.leafCommands[client.generator.chance(0.1) ? 1 : 0], sharder: .lines(1), parallel: 1,
             retries: 1)
         spec.cache = client.generator.chance(0.9)
-        spec.refresh = spec.cache && hasLevel && client.generator.chance(0.2)
+        spec.refresh = spec.cache && client.generator.chance(0.2)
         spec.environment = client.generator.chance(0.15) ? ["MODE": "other"] : [:]
         spec.fromJob = each.isEmpty ? input?.job.id : nil
-        spec.intermediate =
-            settings.hasUnequalDisks && oracle.replica.level >= FeatureLevel.wholePipelines
-            && client.generator.chance(0.5)
+        spec.intermediate = settings.hasUnequalDisks && client.generator.chance(0.5)
         spec.eachJobs = each.map(\.job.id)
         spec.shardsAreFiles = !each.isEmpty
         if !each.isEmpty { spec.sharder = .arguments }

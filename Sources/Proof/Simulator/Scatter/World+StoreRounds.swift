@@ -38,7 +38,7 @@ extension World {
         if host.detachedSince != nil { view.isCurrent = false }
         store.process?.view = view
         if store.process?.machine.follow(view, now: now).isEmpty == false { view.jobs.checkInvariants() }
-        if view.isCurrent { try addPressure(at: i, view) }
+        if view.isCurrent { addPressure(at: i, view) }
         let next: ContentPlan? = store.process?.machine.plan(room: room(of: i), touched: store.takeTouched(), now: now)
         {
             stored(at: i, of: $0)
@@ -49,13 +49,11 @@ extension World {
         if store.process?.machine.beginRound(now: now) == true { try takeStep(at: i) }
     }
 
-    /// The simulated jobs seldom fill all nodes, so this adds other files, waiting writes, and requests of the kind that
-    /// nodes of earlier releases send.
-    private func addPressure(at i: Int, _ view: StoreView) throws {
+    /// The simulated jobs seldom fill all nodes, so this adds other files, waiting writes, and requests to reclaim
+    /// space.
+    private func addPressure(at i: Int, _ view: StoreView) {
         let store: SimulatedContent = scatter.stores[i]
-        guard settings.hasUnequalDisks, view.level >= FeatureLevel.clusterRoom else {
-            return try reclaimAtRandom(at: i, view)
-        }
+        guard settings.hasUnequalDisks else { return reclaimAtRandom(at: i, view) }
         guard !isCalm else { return }
         if chance(0.02) { store.fullUntil = now + .seconds(1) }
         guard chance(settings.chainsJobs ? 0.8 : 0.2) else { return }
@@ -72,20 +70,18 @@ extension World {
         }
     }
 
-    private func reclaimAtRandom(at i: Int, _ view: StoreView) throws {
+    private func reclaimAtRandom(at i: Int, _ view: StoreView) {
         guard chance(0.3) else { return }
         var wish = ScatterJobCommand.Reclaim(node: hosts[i].id, bytes: 1 + Int(generator.next() % 500), owner: nil)
-        if view.level >= FeatureLevel.retryProtection, chance(0.2) {
+        if chance(0.2) {
             let refused: [RoomPlan.RefusedWrite] = view.jobs.jobs.filter { _ in chance(0.5) }.map {
                 RoomPlan.RefusedWrite(key: $0.key, shortage: 1, isNext: true)
             }
             wish.streams = RoomPlan(node: hosts[i].id, jobs: view.jobs, refused: refused).streams
         }
-        let isUseful: Bool = scatter.stores[i].search.first(of: [wish], in: view.jobs, level: view.level) != nil
-        guard isUseful == view.jobs.canReclaim(wish, level: view.level) else {
-            throw Violation("node \(i) overlooks data that could be released")
+        if view.jobs.canReclaim(wish, level: FeatureLevel.oldest) {
+            tell(i, ScatterJobCommand("", key: 0, .reclaim(wish)))
         }
-        if isUseful { tell(i, ScatterJobCommand("", key: 0, .reclaim(wish))) }
     }
 
     // MARK: - Steps

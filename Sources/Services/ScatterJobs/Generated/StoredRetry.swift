@@ -37,23 +37,6 @@ public struct RetryChanges: TaggedRecord, Sendable {
         field(12, &minSuccess)
     }
 
-    /// The lowest feature level at which a retry can make these changes.
-    public var neededLevel: Int {
-        if minSuccess != nil { return 7 }
-        if nodeSelector != nil { return 4 }
-        if copyFiles != nil { return 4 }
-        if memoryBytes != nil { return 3 }
-        if cpuMilli != nil { return 3 }
-        if gpus != nil { return 3 }
-        if retries != nil { return 3 }
-        if shardTimeout != nil { return 3 }
-        if deadline != nil { return 3 }
-        if !environment.isEmpty { return 3 }
-        if setup != nil { return 3 }
-        if failFast != nil { return 3 }
-        return 2
-    }
-
     var rangeViolation: String? {
         if let value = memoryBytes, value != UInt64.absent, !(0...1_125_899_906_842_624).contains(value) { return "the memory limit is out of range" }
         if let value = cpuMilli, value != UInt64.absent, !(10...1_024_000).contains(value) { return "a shard has 0.01 to 1024 cores" }

@@ -64,9 +64,6 @@ extension StoreMachine {
 
     private mutating func advance(_ round: inout Round, room: StoreRoom, now: MonotonicTime) -> StoreStep? {
         switch round.stage {
-        case .givingUp where view.level < FeatureLevel.clusterRoom:
-            let wish: ScatterJobCommand? = round.followsRemovals ? nil : legacyReclaim(room: room)
-            return end(&round, with: wish.map { [$0] } ?? lastResort(round, room: room))
         case .givingUp(let hasRemoved):
             if now < round.stageEnd, let surplus = round.surpluses.popFirst() { return .confirm(surplus) }
             guard !hasRemoved else { return nil }

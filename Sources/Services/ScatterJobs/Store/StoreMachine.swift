@@ -24,7 +24,6 @@ public struct StoreMachine: Sendable {
     var round: Round?
     var surveyedAt: MonotonicTime?
     var evictions: EvictionSearch = EvictionSearch()
-    var legacySearch: ReclaimSearch = ReclaimSearch()
     private(set) var planned: Planned?
     /// Whether the next plan is due as after a change of the jobs.
     var isStale: Bool = false
@@ -110,7 +109,7 @@ public struct StoreMachine: Sendable {
 
     /// Whether other results may go for a further copy of this job's data.
     public func deservesRoom(_ key: UInt64) -> Bool {
-        view.level >= FeatureLevel.clusterRoom && view.jobs.job(withKey: key).map(view.jobs.isUsedUp) == false
+        view.jobs.job(withKey: key).map(view.jobs.isUsedUp) == false
     }
 
     /// Whether the node could end this shortage by removing data.
