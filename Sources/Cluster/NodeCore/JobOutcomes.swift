@@ -158,7 +158,6 @@ struct JobOutcomes: Sendable {
 extension NodeCore {
     mutating func addingJobOutcomes(to report: PodReport) -> PodReport {
         let pod: PodRecord? = state.scheduling.pod(named: report.name)
-        // `minReadySeconds` implies feature level 7, which the notice needs.
         let isWatched: Bool = pod.flatMap(state.scheduling.workload(of:))?.definition.minReadySeconds ?? 0 > 0
         let inheritsFault: Bool = isWatched && pod.map(state.scheduling.sharesFailedJobs) == true
         return jobOutcomes.adding(to: report, isWatched: isWatched, inheritsFault: inheritsFault, now: now)

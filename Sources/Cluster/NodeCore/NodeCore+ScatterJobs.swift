@@ -33,12 +33,10 @@ public struct ContentView: Sendable {
     public var configured: [NodeID]
     /// The number of nodes that have not returned since a restore or recovery.
     public var awaitedNodes: Int
-    /// The feature level of the cluster.
-    public var level: Int
 
     public var storeView: StoreView {
         var view = StoreView()
-        (view.jobs, view.members, view.isCurrent, view.level) = (jobs, members, isCurrent, level)
+        (view.jobs, view.members, view.isCurrent) = (jobs, members, isCurrent)
         for peer in peers { view.peers[peer.id] = peer.isAlive }
         view.leaving = Set(stores.filter { !$0.value.keepsCopies }.keys)
         return view
@@ -99,7 +97,7 @@ extension NodeCore {
             },
             members: roster.fullMemberCount, isCurrent: isCurrent,
             configured: configured.filter { !state.scheduling.has(.worker, $0) },
-            awaitedNodes: state.scheduling.volumeClaims.awaited?.count ?? 0, level: state.level)
+            awaitedNodes: state.scheduling.volumeClaims.awaited?.count ?? 0)
     }
 
     /// The number of shards that this node runs at a time, in total for all jobs that share its cores.

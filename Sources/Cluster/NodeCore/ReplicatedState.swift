@@ -64,7 +64,7 @@ struct LogPayload: Sendable {
 
 /// The replicated state of one cluster.
 package struct ReplicatedState: Sendable {
-    /// Version 2 begins with the feature level. Version 1 is written at level 0, so that earlier releases can read it.
+    /// Version 2 begins with the feature level. Version 1 is that of level 0.
     private enum Version: UInt8 { case withoutLevel = 1, withLevel = 2 }
 
     package internal(set) var queues = QueueMachine()
@@ -266,7 +266,6 @@ package struct ReplicatedState: Sendable {
         leases.encode(into: &writer)
         scheduling.encode(into: &writer)
         writer.u64(founding)
-        // Leave out the section if there are no credentials, so that earlier builds can read the snapshot.
         if !credentials.isEmpty {
             writer.u8(LaterPart.credentials.rawValue)
             credentials.encode(into: &writer)

@@ -33,8 +33,7 @@ struct TermLeaders: Hashable, Sendable {
 
     /// The leaders, by ascending term.
     private(set) var leaders: [Leader] = []
-    /// The index of the last applied entry when the list was sent or compared. 0 if unknown: earlier builds do not send
-    /// it.
+    /// The index of the last applied entry when the list was sent or compared.
     var applied: UInt64 = 0
     /// Whether the leader has not been told of the last change.
     var isUntold = false
@@ -83,7 +82,7 @@ struct TermLeaders: Hashable, Sendable {
             leaders.append(
                 Leader(term: try reader.u64(), run: RunID(rawValue: try reader.u64()), index: try reader.u64()))
         }
-        if !reader.isAtEnd { applied = try reader.u64() }
+        applied = try reader.u64()
     }
 }
 

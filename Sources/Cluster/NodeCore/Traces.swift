@@ -3,8 +3,7 @@
 //
 //     client ──▶ node ──traceAsk, forward──▶ leader ──▶ next log entry ──▶ disks of a majority ──trace──▶ node
 //
-// Each node measures spans of time on its own clock. A leader of an earlier release ignores `traceAsk`, so its stages
-// are missing from the trace.
+// Each node measures spans of time on its own clock.
 import Model
 import Protocol
 import Wire

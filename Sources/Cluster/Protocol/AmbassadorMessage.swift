@@ -109,9 +109,8 @@ public enum AmbassadorMessage: Hashable, Sendable {
 
 /// A connection between the ambassadors of two nodes. It begins unencrypted with ``preamble``, by which the agent
 /// recognises the connection and passes it to its ambassador. TLS with the cluster's key follows, and in it a line `POD
-/// PORT`, or `POD PORT CLIENT` with the address of the client's pod. Pods have addresses only from feature level 2 on,
-/// so older nodes never get the longer line. The answer is a line: empty when the connection to the pod is open, else
-/// the reason why it is not.
+/// PORT`, or `POD PORT CLIENT` with the address of the client's pod. The answer is a line: empty when the connection
+/// to the pod is open, else the reason why it is not.
 public enum PodTunnel {
     public static let preamble = Array("coterie-pods-1\n".utf8)
     /// Maximum length of the request line and of the answer line.

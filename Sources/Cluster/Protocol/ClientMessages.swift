@@ -66,7 +66,7 @@ public struct ClientCommand: Sendable {
     public var command: StateCommand
     /// A hash of the request, if the caller chose the command's session and sequence through an idempotency key;
     /// otherwise 0. All commands of a session with the same ``firstOutstanding`` must have the same hash, so that a
-    /// reused key is detected. The log stores it from feature level 3 on.
+    /// reused key is detected.
     public var fingerprint: UInt64 = 0
     /// Set by the node that receives a command about pods from a client that is not the cluster's owner.
     public var isFromGuest: Bool = false

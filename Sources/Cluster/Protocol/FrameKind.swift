@@ -13,7 +13,7 @@ public enum FrameKind: UInt8, Sendable, CaseIterable {
     case item = 12
     case end = 13
     case cancel = 14
-    /// Says in words what a watch has missed, because its reader fell behind. Earlier releases ignore it.
+    /// Says in words what a watch has missed, because its reader fell behind.
     case missed = 15
 
     // Raw byte streams to named services. After `connected` the connection carries plain bytes instead of frames.

@@ -175,8 +175,7 @@ public struct Welcome: Hashable, Sendable {
 }
 
 extension CoterieError {
-    /// The error as the whole payload of a frame. Its `cause` is appended at the end, so that older releases, which
-    /// stop reading before it, can still decode the error.
+    /// The error as the whole payload of a frame, with its `cause` at the end.
     public var encoded: [UInt8] {
         var writer = ByteWriter()
         encode(into: &writer)

@@ -4,7 +4,7 @@
 public enum PodService: Hashable, Sendable {
     /// Runs a command in a container. Client and node exchange ``ExecMessage``.
     case exec
-    /// Sends the log of a container, from feature level 6. Client and node exchange frames of ``LogFrame``.
+    /// Sends the log of a container. Client and node exchange frames of ``LogFrame``.
     case log
     /// A connection to this port on the pod's localhost, without any framing.
     case port(UInt16)

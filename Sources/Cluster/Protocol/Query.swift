@@ -68,12 +68,11 @@ public enum Query: Hashable, Sendable {
     case images
 
     case gathers
-    /// Nodes up to 0.6.0 ignore the filter, and their answer has no `total`.
     case selectedGathers(JobFilter)
     /// Like `selectedGathers`, but only the ids of the caller's own jobs.
     case ownGathers(JobFilter)
     case gather(String)
-    /// The state of a scatter job and the lease of one leaf. Nodes up to 0.6.0 answer with the job's whole document.
+    /// The state of a scatter job and the lease of one leaf.
     case leaf(String, gather: String)
     /// The attempts to run the shards of a scatter job. With `isLocal`, the node asks no other node.
     case attempts(gather: String, after: Int, isLocal: Bool)

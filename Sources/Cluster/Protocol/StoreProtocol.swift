@@ -3,7 +3,7 @@
 // request's channel with `response` or `refused`, and sends `present` every second.
 //
 // A store that accepts compressed attachments says so in the payload of `present`. A client that wants a compressed
-// answer sets `compressionBit` in the request's channel number. Earlier releases ignore both.
+// answer sets `compressionBit` in the request's channel number.
 
 /// The parameters in which the request streams of different stores differ.
 public struct StoreProtocol: Sendable {

@@ -1,5 +1,5 @@
 // A problem that a node has found with a container. A pod's status has its notices both as structured values and as
-// text in its message, because nodes and clients of older releases store and show only the message:
+// text in its message:
 //
 //     container app: readiness probe failed: HTTP status 503 (since 2026-01-02T03:04:05Z); container logs: cannot ship: …
 

@@ -96,8 +96,8 @@ extension PodSpec {
 }
 
 extension PodSpec {
-    /// Whether the pod has file modes, pull secrets, gRPC probes or probes with headers, which need feature level 2.
-    public var needsLevel2: Bool {
+    /// Whether the pod has file modes, pull secrets, gRPC probes or probes with headers.
+    public var needsVersion6: Bool {
         !pullSecrets.isEmpty || volumes.contains { $0.modes != FileModes() }
             || allContainers.contains { container in
                 var actions = [container.startupProbe, container.livenessProbe, container.readinessProbe].map {

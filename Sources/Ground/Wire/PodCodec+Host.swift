@@ -5,8 +5,8 @@
 import Model
 
 extension PodSpec {
-    /// Whether the pod has GPUs or a shared directory, which need feature level 3.
-    public var needsLevel3: Bool { here != nil || allContainers.contains { $0.resources.gpus > 0 } }
+    /// Whether the pod has GPUs or a shared directory.
+    var needsVersion7: Bool { here != nil || allContainers.contains { $0.resources.gpus > 0 } }
 
     func encodeVersion7(into writer: inout ByteWriter) {
         for container in allContainers {

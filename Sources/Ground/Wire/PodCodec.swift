@@ -47,8 +47,8 @@ extension PodSpec {
 
     /// The oldest version of the format that can hold the pod.
     private var formatVersion: UInt8 {
-        if needsLevel3 { return 7 }
-        return needsLevel2 ? 6 : needsVersion5 ? 5 : hasAdditions ? 4 : hasRights ? 3 : hasRequests ? 2 : 1
+        if needsVersion7 { return 7 }
+        return needsVersion6 ? 6 : needsVersion5 ? 5 : hasAdditions ? 4 : hasRights ? 3 : hasRequests ? 2 : 1
     }
 
     private var hasRights: Bool { allContainers.contains { $0.rights != ContainerRights() } }

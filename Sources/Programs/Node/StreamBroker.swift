@@ -109,7 +109,7 @@ final class StreamBroker {
             case .dial:
                 let service = try reader.string(max: 2 * Limits.nameBytes + 1)
                 let timeout = TimeSpan(nanoseconds: try reader.i64())
-                // Older nodes do not send this field.
+                // Only a node that passes the request on sends this field.
                 let isSentOn = reader.isAtEnd ? false : try reader.bool()
                 let named: String? = reader.isAtEnd ? nil : try reader.string(max: Limits.nameBytes)
                 let submitter: String? = isSentOn && authority == .operator ? named : authority.submitter

@@ -27,7 +27,7 @@ extension JobBench {
 
 @Suite struct CheckpointTests {
     private func jobWithCheckpoint() -> JobBench {
-        var bench = JobBench(level: FeatureLevel.checkpoints) { $0.spec.checkpoint = "state" }
+        var bench = JobBench(level: FeatureLevel.oldest) { $0.spec.checkpoint = "state" }
         bench.send(.claim)
         #expect(bench.report(attempt: 1, serial: 2, basis: CheckpointVersion.absent) == .accepted)
         return bench

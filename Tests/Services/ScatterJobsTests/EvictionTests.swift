@@ -125,9 +125,7 @@ extension Jobs {
 
     @Test func resultsStayUntilASilentPeerIsGivenUp() {
         var view = StoreView()
-        (view.jobs, view.peers, view.isCurrent, view.level) = (
-            finished("read", "unread").machine, [node(2): true], true, 7
-        )
+        (view.jobs, view.peers, view.isCurrent) = (finished("read", "unread").machine, [node(2): true], true)
         var store = StoreMachine(node: node(1), name: "n", now: .zero)
         func released(after seconds: Int64) -> [String] {
             var now = MonotonicTime.zero + .seconds(seconds)

@@ -23,7 +23,7 @@ extension Authority {
         return PodOwner.pattern(kind: "CronJob", name: cronJob).text
     }
 
-    /// A CronJob's run also keeps the jobs that it has submitted below ``FeatureLevel/cronJobOwners``.
+    /// A CronJob's run also keeps the jobs that it has submitted below feature level 7.
     func owns(jobsOf owner: String, _ facts: some AccessFacts) -> Bool {
         owner == jobOwner(facts) || owner == directOwner(facts)
     }

@@ -46,7 +46,7 @@ extension Roster {
         guard let member = membership.member(id), member.state != .dead else { return .down }
         guard member.state != .left else { return .left }
         let isMarked: Bool = scheduling.has(.unreached, id)
-        // The mark counts by itself, because a leader of an earlier release gossips no findings.
+        // The mark counts by itself, because gossip may not have brought the leader's findings.
         if verdict.unfit[id] != nil || isMarked && !verdict.recovering.contains(id) { return .givenUp }
         if member.state == .suspect { return .suspect }
         if verdict.blamed.contains(id) { return .blamed }

@@ -141,7 +141,7 @@ extension ProblemList {
         }
         let logs: [String] = ["logs", pod.name, "-c", container.name]
         let crash: ContainerNotice? = notice(.crashLoop, .outOfMemory)
-        // Check the container's state too, because nodes of older releases write no notices.
+        // Check the container's state too, because a status of an older release has no notices.
         if let exit = container.lastExit, crash != nil || container.state == .waiting(reason: "CrashLoopBackOff") {
             let since: UInt64 = crash?.since ?? exit.startedAt
             let error: String = "container \(container.name): " + (crash?.text ?? "exit code \(exit.code)")

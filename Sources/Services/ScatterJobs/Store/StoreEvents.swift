@@ -12,7 +12,6 @@ public struct StoreView: Sendable {
     public var members: Int = 0
     /// Whether the state is recent enough to decide which files can be removed.
     public var isCurrent: Bool = false
-    public var level: Int = 0
 
     public init() {}
 }
