@@ -521,6 +521,7 @@ public final class Agent {
             // The Secrets of these pods may need a key that arrived in the same Raft log entries, so update the keys
             // first.
             keys.follow(core.keyRegister)
+            if !options.runsPods { giveBackJobPods(records) }
             assign(records)
         case .event(let event): watches.publish(event, now: loop.now)
         case .audit(let fact, let source): audit.note(fact, from: address(of: source))

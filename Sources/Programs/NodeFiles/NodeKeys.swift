@@ -5,6 +5,7 @@
 //
 // `keyring` is written first, and says which key is the newest. So a crash between the two changes nothing.
 import Credentials
+import EventLoop
 import Glibc
 import Model
 import Security
@@ -112,6 +113,7 @@ extension DataDirectory {
     /// that file must hold a current or former key of the cluster; any other key is an error. If `mayCreate` is true
     /// and there is no key, one is generated.
     package func keys(importing file: String?, mayCreate: Bool) throws(CoterieError) -> NodeKeys {
+        try leavePool(importing: file)
         let kept = try keptKeys()
         if let file {
             let given = try KeyFile.read(file)
@@ -132,6 +134,16 @@ extension DataDirectory {
                 hint: "copy keys/cluster.key from a member and pass it with --key FILE")
         }
         return try begin(with: try made { () throws(SecurityError) in try ClusterKey.random() })
+    }
+
+    /// Takes over the directory of a leaf pool, which releases up to 0.7.0 wrote. Only a pool has `roots`, with a
+    /// numbered scratch folder for each running job. Its cluster key never left the directory and seals nothing, so the
+    /// key in `file` replaces it. That happens once, because `roots` goes too.
+    private func leavePool(importing file: String?) throws(CoterieError) {
+        let scratch: String = path + "/roots"
+        guard !isNew, listDirectory(scratch)?.allSatisfy({ UInt64($0.name) != nil }) == true else { return }
+        if let file { _ = try begin(with: try KeyFile.read(file)) }
+        if let failure = removeRecursively(scratch) { throw CoterieError(.failed, "\(failure)") }
     }
 
     private func begin(with key: ClusterKey) throws(CoterieError) -> NodeKeys {

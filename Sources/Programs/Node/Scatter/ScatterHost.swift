@@ -151,6 +151,15 @@ extension Agent {
         pods.assigned(others)
     }
 
+    /// Lets the worker nodes take the pods that jobs still have on this member from a time when it ran pods, as in the
+    /// data directory of a leaf pool.
+    func giveBackJobPods(_ records: [PodRecord]) {
+        let reports: [PodReport] = records.filter { core.scatterJob(ofPod: $0.name) != nil }.map {
+            $0.eviction(from: directory.id, because: "node \(options.name) runs no pods any more", gone: true)
+        }
+        if !reports.isEmpty { input(.podReports(reports)) }
+    }
+
     /// The group to which a scatter job's pod belongs when pods take turns to start. Each job's leaves form a group.
     /// The roots of one owner's jobs form a separate group, so that they do not wait behind leaves, which can do
     /// nothing until their root runs.
