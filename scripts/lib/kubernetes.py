@@ -13,6 +13,7 @@ import time
 import debian_images
 import image_archive
 import kubernetes_cluster
+import kubernetes_converted
 import kubernetes_fields
 import kubernetes_jobs
 import kubernetes_node_loss
@@ -137,11 +138,16 @@ class Trial:
         self.pattern("leader-election", lambda: len(self.leaders()) == 1)
         self.coterie("queue", "put", "thumbnails", "--lines", "-", input="".join(f"{n}\n" for n in range(20)))
         self.pattern("work-queue", lambda: sorted(self.done_jobs()) == list(range(20)))
-        self.pattern("scatter-gather", lambda: self.kubectl("logs", "job/words").startswith("4 the\n2 dog\n"))
         self.pattern("adapter", lambda: "celsius{" in self.logs("deployment/meter", "app", "--tail", "4"))
         self.pattern("ambassador-redis", lambda: re.fullmatch(r"(\d+)\s+\1\s*", self.logs("deployment/shop", "app", "--tail", "2")), servers)
         self.pattern("sidecar-logs", lambda: '"file":"access.log"' in self.logs("pod/servers", "logs", "--tail", "20").replace(" ", "")
                      or "GET /item" in self.logs("pod/servers", "logs", "--tail", "20"), servers)
+
+    def converted(self):
+        kubernetes_converted.Converted(self, TOOLS).results()
+
+    def converted_use(self):
+        kubernetes_converted.Converted(self, TOOLS).use()
 
     def fields(self):
         """Options that the examples do not use. They work, or `expand` says why they cannot."""
@@ -215,27 +221,17 @@ class Trial:
             said = [self.cluster.kubectl(*place, "logs", pod, "-c", "app", "--tail", "1") for pod in pods]
             return sorted("leads" in line for line in said) == [False, False, True]
         elected = self.until(one_leads)
-        scattered = self.until(lambda: self.cluster.kubectl(*place, "logs", "job/words").startswith("4 the\n2 dog\n"))
+        scattered = self.until(lambda: kubernetes_converted.is_exact(self.cluster.kubectl(*place, "logs", "job/words")), 120)
         self.say("without a Coterie cluster", None not in (elected, scattered), oneLeaderSeconds=elected, scatterSeconds=scattered)
 
     def operations(self):
         self.kubectl("scale", "deployment/thumbnails", "--replicas", "5")
         scaled = self.until(lambda: self.kubectl("get", "deployment", "thumbnails", "-o", "jsonpath={.status.readyReplicas}") == "5")
-        self.kubectl("scale", "deployment/words-leaf", "--replicas", "6")
-        self.until(lambda: self.kubectl("get", "deployment", "words-leaf", "-o", "jsonpath={.status.readyReplicas}") == "6")
         self.say("kubectl scale", scaled is not None, seconds=scaled)
         self.kubectl("rollout", "restart", "statefulset/coterie", "deployment/reporter")
         self.kubectl("rollout", "status", "statefulset/coterie", "--timeout", "3m", timeout=200)
         done = self.kubectl("rollout", "status", "deployment/reporter", "--timeout", "2m", timeout=200)
         self.say("kubectl rollout restart", "successfully" in done)
-        # From anywhere: here from outside the nodes, with the credential as a file.
-        secret = json.loads(self.kubectl("get", "secret", "words-coterie", "-o", "json"))["data"]["key"]
-        key = self.cluster.secret_file("pool.key", secret)
-        address = self.kubectl("get", "pods", "-l", "app.kubernetes.io/instance=words-root", "-o", "jsonpath={.items[0].status.podIP}")
-        sum_up = 'awk "{s += \\$1} END {print s}"'
-        result = self.cluster.coterie("scatter", "--address", address + ":7630", "--key", key, "--leaf", sum_up, "--merge", sum_up,
-                                      "--shards", "12", "--parallel", "6", input="".join(f"{n}\n" for n in range(1, 10_001)))
-        self.say("coterie scatter --address", result.strip() == "50005000", result=result.strip())
 
     def replacement(self):
         """All nodes of Coterie end at once, and come back with other addresses, while 200 jobs wait and an election is held."""
@@ -354,8 +350,8 @@ def load_coterie(cluster, image):
 
 def main():
     parser = argparse.ArgumentParser(prog="scripts/check kubernetes")
-    trials = ["alone", "patterns", "fields", "standing", "credentials", "operations", "replacement", "election", "containers", "power", "link",
-              "shop", "jobs"]
+    trials = ["alone", "patterns", "converted", "converted_use", "fields", "standing", "credentials", "operations", "replacement", "election",
+              "containers", "power", "link", "shop", "jobs"]
     parser.add_argument("--only", nargs="+", choices=trials, default=trials)
     source = parser.add_mutually_exclusive_group()
     source.add_argument("--image", type=os.path.abspath)

@@ -26,9 +26,9 @@ SHARED_MOUNT = {"name": "shared", "mountPath": "/shared"}
 
 
 class Laptop:
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, name: str = "laptop") -> None:
         self.cluster: Cluster = cluster
-        self.home: Path = Path(cluster.path("laptop"))
+        self.home: Path = Path(cluster.path(name))
         self.environment: dict[str, str] = {
             "PATH": f"{cluster.directory}:{REPOSITORY}/.build/pytest/bin:{PROGRAMS}/bin:/usr/bin:/bin", "HOME": str(self.home), "LANG": "C.UTF-8",
             "KUBECONFIG": cluster.path("kubeconfig"), "PYTHONPATH": str(REPOSITORY / "clients/python/src")}
