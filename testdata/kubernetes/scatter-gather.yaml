@@ -4,11 +4,24 @@ metadata:
   name: words-root
 spec:
   clusterIP: None
+  publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/instance: words-root
   ports:
     - name: coterie
       port: 7630
+    - name: https
+      port: 7631
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: words-coterie
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests:
+      storage: 20Gi
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -19,6 +32,8 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/instance: words-root
+  strategy:
+    type: Recreate
   template:
     metadata:
       labels:
@@ -26,31 +41,35 @@ spec:
     spec:
       securityContext:
         fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
       automountServiceAccountToken: false
-      initContainers:
-        - name: coterie
-          image: coterie:1
-          command: [coterie, supply, /run/coterie/bin]
-          volumeMounts:
-            - name: coterie-program
-              mountPath: /run/coterie/bin
-          securityContext:
-            runAsNonRoot: true
-            runAsUser: 65532
-            runAsGroup: 65532
-            allowPrivilegeEscalation: false
-            capabilities:
-              drop: [ALL]
       containers:
         - name: root
-          image: debian:12
-          command: [/run/coterie/bin/coterie, root, --pool, "0.0.0.0:7630"]
+          image: coterie:1
+          command:
+            - coterie
+            - agent
+            - --container-workers
+            - --name=words-root
+            - --http=0.0.0.0:7631
+            - --sandbox=none
+            - --bind=0.0.0.0:7630
+            - --advertise=$(COTERIE_POD_IP):7630
+            - --key=$(COTERIE_KEY_FILE)
           ports:
             - name: coterie
               containerPort: 7630
+            - name: https
+              containerPort: 7631
           env:
+            - name: COTERIE_POD_IP
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.podIP
+            - name: COTERIE_DATA
+              value: /var/coterie/data/node
             - name: COTERIE_ADDRESS
               value: words-root:7630
             - name: COTERIE_KEY_FILE
@@ -64,15 +83,14 @@ spec:
                 fieldRef:
                   fieldPath: spec.nodeName
           volumeMounts:
-            - name: coterie-program
-              mountPath: /run/coterie/bin
-              readOnly: true
+            - name: coterie-data
+              mountPath: /var/coterie/data
             - name: coterie-key
               mountPath: /run/coterie/access
               readOnly: true
           readinessProbe:
             exec:
-              command: [/run/coterie/bin/coterie, probe, "127.0.0.1:7630"]
+              command: [coterie, probe, "127.0.0.1:7630"]
             periodSeconds: 2
           securityContext:
             runAsNonRoot: true
@@ -82,8 +100,9 @@ spec:
             capabilities:
               drop: [ALL]
       volumes:
-        - name: coterie-program
-          emptyDir: {}
+        - name: coterie-data
+          persistentVolumeClaim:
+            claimName: words-coterie
         - name: coterie-key
           secret:
             secretName: words-coterie
@@ -105,6 +124,7 @@ spec:
     spec:
       securityContext:
         fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
       automountServiceAccountToken: false
@@ -125,8 +145,26 @@ spec:
       containers:
         - name: leaf
           image: debian:12
-          command: [/run/coterie/bin/coterie, leaf, --pool]
+          command:
+            - /run/coterie/bin/coterie
+            - agent
+            - --worker
+            - --cores=1
+            - --worker-image=debian:12
+            - --name=$(COTERIE_POD)
+            - --join=words-root:7630
+            - --shared-dir=/
+            - --sandbox=none
+            - --bind=0.0.0.0:7630
+            - --advertise=$(COTERIE_POD_IP):7630
+            - --key=$(COTERIE_KEY_FILE)
           env:
+            - name: COTERIE_POD_IP
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.podIP
+            - name: COTERIE_DATA
+              value: /var/coterie/data/node
             - name: COTERIE_ADDRESS
               value: words-root:7630
             - name: COTERIE_KEY_FILE
@@ -140,6 +178,8 @@ spec:
                 fieldRef:
                   fieldPath: spec.nodeName
           volumeMounts:
+            - name: coterie-data
+              mountPath: /var/coterie/data
             - name: coterie-program
               mountPath: /run/coterie/bin
               readOnly: true
@@ -154,6 +194,8 @@ spec:
             capabilities:
               drop: [ALL]
       volumes:
+        - name: coterie-data
+          emptyDir: {}
         - name: coterie-program
           emptyDir: {}
         - name: coterie-key
@@ -200,8 +242,6 @@ spec:
             - "awk '{ n[$2] += $1 } END { for (w in n) print n[w], w }' | sort -k1nr -k2"
             - --lines
             - "1"
-            - --parallel
-            - "3"
             - --shard-timeout
             - 30s
             - --deadline

@@ -7,7 +7,7 @@ public enum ContainerWorkers {
     public static let imageTag: String = "coterie.internal/image"
 
     public static let noneRunning: String =
-        "no worker node is running (on Kubernetes, see: kubectl -n coterie-jobs get deployment coterie-workers)"
+        "no worker node is running (on Kubernetes, see: kubectl get deployments, in this cluster's namespace)"
 
     /// The value of ``imageTag`` for an image's name or id; nil if the text is neither.
     public static func identity(ofImage text: String) -> String? {

@@ -196,7 +196,9 @@ package struct ExpandCommand: ParsableCommand {
                 .badInput, "ScatterGather \(spec.name): expanded pods cannot take data from another job",
                 hint: "apply the manifest, or leave out fromJob, fileFrom, each and after")
         }
-        for case .scatterGather(let spec, _) in set.objects where spec.cache {
+        // Worker nodes on Kubernetes know their image, but not the volumes and variables of a template.
+        for case .scatterGather(let spec, let template) in set.objects
+        where spec.cache && (platform == .coterie || template != nil) {
             throw CoterieError(
                 .badInput, "ScatterGather \(spec.name): the cache cannot tell what expanded pods run in",
                 hint: "apply the manifest, or leave out cache")

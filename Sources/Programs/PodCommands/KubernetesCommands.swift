@@ -32,15 +32,19 @@ enum KubernetesSecrets {
                 record.string("name") == need.secret && record.list("allow").compactMap(\.stringValue) == allow
                     && record.string("expires") > LogTime.seconds(milliseconds: (now + validSeconds / 2) * 1_000)
             }
+            let key: String
             if let id = same.flatMap({ CredentialID(text: $0.string("id")) }) {
-                documents.append(need.document(key: try await CredentialCreate.key(of: id, client).text))
+                key = try await CredentialCreate.key(of: id, client).text
             } else {
                 var system = SystemRandomNumberGenerator()
                 let credential = Credential(
                     id: CredentialID(system.next()), name: need.secret, allow: allow, created: now,
                     expires: now + validSeconds)
-                documents.append(need.document(key: try await CredentialCreate.issue(credential, client).text))
+                key = try await CredentialCreate.issue(credential, client).text
             }
+            // A cluster key is the credential's hash. So it is the same each time, and opens nothing in this cluster.
+            let stored: String = need.isClusterKey ? try ContentHasher.digest(of: Array(key.utf8)).digits : key
+            documents.append(need.document(key: stored))
         }
         return documents
     }
@@ -98,9 +102,12 @@ struct KubernetesFlags: ParsableArguments {
             for need in output.credentials {
                 let claims = need.claims.map(\.description).joined(separator: ",")
                 let namespace = need.namespace.map { " -n \($0)" } ?? ""
+                let command: String =
+                    need.isClusterKey
+                    ? "keygen --for kubernetes --secret \(need.secret) | kubectl create"
+                    : "credential create --for kubernetes --name \(need.secret) --allow '\(claims)' | kubectl apply"
                 writeError(
-                    "coterie: not printed: Secret \(need.secret). Make it with: coterie credential create --for kubernetes --name \(need.secret) --allow '\(claims)' | kubectl apply\(namespace) -f -"
-                )
+                    "coterie: not printed: Secret \(need.secret). Make it with: coterie \(command)\(namespace) -f -")
             }
             return KubernetesFlags.show(output.documents)
         }
