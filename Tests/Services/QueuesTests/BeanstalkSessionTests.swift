@@ -82,6 +82,7 @@ import Wire
 
     @Test func `one command is under way at a time, and the input behind it is bounded`() {
         var session = BeanstalkSession(holder: 1)
+        session.usesPipelines = false
         session.receive(Array("delete 1\r\ndelete 2\r\n".utf8)[...])
         #expect(session.takeActions() == [.command(id: 1, .delete(id: 1, lease: nil), wait: nil)])
         #expect(session.isHungry)
