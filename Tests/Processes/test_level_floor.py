@@ -1,0 +1,78 @@
+"""This release starts in a cluster below its lowest feature level. The previous release plays an old one, with COTERIE_FEATURE_LEVEL."""
+
+import signal
+
+import pytest
+import releases
+from cluster import TIMEOUT, until
+
+pytestmark = [pytest.mark.long, pytest.mark.deadline(releases.BUILD_TIMEOUT)]
+OLD, FLOOR = 4, 7
+
+
+@pytest.fixture
+def old_cluster(new_cluster, previous_programs):
+    cluster = new_cluster(programs=previous_programs)
+    for node in cluster.nodes:
+        node.environment["COTERIE_FEATURE_LEVEL"] = str(OLD)
+    with cluster:
+        assert cluster.await_level() == OLD
+        cluster.client().run("queue", "put", "mail", stdin="kept")
+        cluster.client().run("scatter", "--name", "stored", "--args", "--leaf", "echo $1", stdin="a\nb\n")
+        yield cluster
+
+
+def install(node, programs):
+    node.programs = programs
+    node.environment.clear()
+
+
+def level(node):
+    return node.client.json("status")["featureLevel"]
+
+
+def log(node):
+    return (node.cluster.directory / f"{node.name}.log").read_text()
+
+
+@pytest.mark.parametrize("is_held", [False, True])
+def test_a_stopped_cluster_rises_without_its_absent_member(old_cluster, programs, is_held):
+    first, second, absent = old_cluster.nodes
+    if is_held:
+        first.client.run("upgrade", "hold")
+    old_cluster.kill(old_cluster.names, with_pods=True)
+    for node in (first, second):
+        install(node, programs)
+    old_cluster.start([first.name, second.name])
+    assert first.client.run("gather", "result", "stored") == "a\nb\n"
+    assert "kept" in second.client.run("queue", "peek", "mail")
+    assert second.client.run("scatter", "--index", "1", "--checkpoint", "state", "--leaf", "echo new") == "new\n"
+    assert (level(first)["cluster"], level(first)["held"]) == (FLOOR, is_held)
+
+    absent.start()
+    assert absent.process.wait(TIMEOUT) == 5
+    assert "the release that the other nodes run" in log(absent)
+    assert first.is_running and second.is_running
+
+    install(absent, programs)
+    old_cluster.start([absent.name])
+    old_cluster.await_agreement()
+    if is_held:
+        assert level(absent)["cluster"] == FLOOR
+        first.client.run("upgrade", "finish")
+    assert old_cluster.await_level() > FLOOR
+
+
+def test_an_agent_exits_beside_an_old_release_and_can_go_back(old_cluster, programs, previous_programs):
+    node = old_cluster[old_cluster.leader()]
+    old_cluster.kill([node.name], signal.SIGTERM)
+    install(node, programs)
+    node.start()
+    assert node.process.wait(TIMEOUT) == 5
+    assert "upgrade all nodes to 0.7.0 first; or stop all nodes" in log(node)
+
+    node.programs, node.environment["COTERIE_FEATURE_LEVEL"] = previous_programs, str(OLD)
+    old_cluster.start([node.name])
+    old_cluster.await_agreement()
+    until("all nodes have the old level", lambda: all(level(each)["cluster"] == OLD for each in old_cluster.nodes))
+    assert node.client.run("gather", "result", "stored") == "a\nb\n"
