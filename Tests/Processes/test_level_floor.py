@@ -1,10 +1,14 @@
 """This release starts in a cluster below its lowest feature level. The previous release plays an old one, with COTERIE_FEATURE_LEVEL."""
 
+import shutil
 import signal
+from pathlib import Path
 
 import pytest
 import releases
 from cluster import TIMEOUT, until
+from ssh_desk import machines
+from ssh_lab import install_programs
 
 pytestmark = [pytest.mark.long, pytest.mark.deadline(releases.BUILD_TIMEOUT)]
 OLD, FLOOR = 4, 7
@@ -76,3 +80,17 @@ def test_an_agent_exits_beside_an_old_release_and_can_go_back(old_cluster, progr
     old_cluster.await_agreement()
     until("all nodes have the old level", lambda: all(level(each)["cluster"] == OLD for each in old_cluster.nodes))
     assert node.client.run("gather", "result", "stored") == "a\nb\n"
+
+
+def test_up_names_the_old_release_that_runs_on_ssh_hosts(programs, previous_programs, tmp_path):
+    """It must not advise a recovery. The previous programs get an earlier number, which is all that a client checks."""
+    for source in previous_programs.glob("coterie*"):
+        if source.is_file():
+            Path(shutil.copy(source, tmp_path)).write_bytes(source.read_bytes().replace(b"0.7.0", b"0.6.0"))
+    with machines(tmp_path, "lab1") as (desk, _):
+        desk.run("coterie up --detach --no-autostart --hosts lab1 && echo kept | coterie queue put mail")
+        desk.run("mv /home/bin /home/earlier", "root")
+        install_programs(programs, Path(f"/proc/{desk.pid}/root/home"))
+        said = desk.run("! coterie up --detach --name coterie 2>&1")
+        assert "runs release 0.6.0" in said and "--lost" not in said, said
+        assert "kept" in desk.run("coterie down && coterie up --detach --name coterie && coterie queue peek mail")

@@ -357,7 +357,12 @@ package struct HostSetup: Sendable {
         let deadline = loop.now + Invocation.options.timeout
         var blocker: CoterieError?
         while true {
-            if let status = try? await client.query(.status, deadline: .seconds(1)) {
+            var status: JSONValue?
+            do { status = try await client.query(.status, deadline: .seconds(1)) } catch {
+                // A refusal lasts, such as that of a running node whose release is too old.
+                if error.code == .notAllowed { throw error }
+            }
+            if let status {
                 // A node knows its leader before it has applied the entry that gives the cluster its id.
                 let hasCluster: Bool = status["cluster"]?["id"]?.stringValue != nil
                 if hasCluster, status["node"]?["role"] != "none", status["leader"]?["name"] != nil { return status }

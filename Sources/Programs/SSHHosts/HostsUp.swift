@@ -146,6 +146,8 @@ package final class HostsUp {
             // The started nodes keep running and wait for a majority, so record them for `coterie down`.
             try await keep(
                 first.filter { $0.node != nil && !survey.cluster.isRemoved($0.state, status: nil) }, login: nil)
+            // Nodes that could not be asked may have a leader, so a recovery would be the wrong advice.
+            if let refusal = first.compactMap(\.failure).first(where: { $0.code == .notAllowed }) { throw refusal }
             throw CoterieError(.noLeader, "the cluster \(record.cluster) has no leader", hint: record.leaderAdvice)
         }
         var members: [MemberAnswer] = []
