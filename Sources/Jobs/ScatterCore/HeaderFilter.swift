@@ -21,6 +21,8 @@ public struct HeaderFilter: Sendable {
     private var counts: (dropped: Int, keptHeaders: Int, others: Int) = (0, 0, 0)
     private var haveEqualFirstLines: Bool = true
     private var hasSecondLine: Bool = false
+    /// Whether a result has its header, a single column name, again further down. The name may then be data throughout.
+    private var hasNameAsData: Bool = false
 
     /// Nil if no result can have a header.
     /// - Parameters:
@@ -46,6 +48,9 @@ public struct HeaderFilter: Sendable {
         var header: Header? = statedLines.map { stated($0, in: result) } ?? recognised(in: result)
         if !isWhole, header?.end == result.count { header = nil }
         hasSecondLine = hasSecondLine || line.end < result.count
+        if statedLines == nil, !hasNameAsData, header?.identity.count == 1 {
+            hasNameAsData = HeaderFilter.recurs(line, in: result)
+        }
         guard let first else {
             first = (header, line.text)
             return 0
@@ -76,6 +81,10 @@ public struct HeaderFilter: Sendable {
         if counts.dropped > 0, kept > 0 {
             return "\(line) was removed as a repeated header from \(counts.dropped) of the results, "
                 + "but \(kept) begin otherwise; \(remedy)"
+        }
+        if counts.dropped > 0, hasNameAsData {
+            return "\(line) was removed as a repeated header from \(counts.dropped) of the results, "
+                + "but also occurs among their rows; \(remedy)"
         }
         if counts.keptHeaders > 0 { return "the results begin with different headers, which were all kept; \(remedy)" }
         let hasWords: Bool = first.line.contains(where: ColumnNames.isLetter)
@@ -130,6 +139,19 @@ public struct HeaderFilter: Sendable {
             offset = next.end
         }
         return columns.names(in: row.text, above: below)
+    }
+
+    /// Whether a later line of the result equals its first one.
+    private static func recurs(_ first: Row, in result: [UInt8]) -> Bool {
+        let line: [UInt8] = first.text + result[(first.end - first.terminatorBytes)..<first.end]
+        return result.withUnsafeBytes { bytes in
+            var start: Int = first.end
+            while let end = bytes.find(10, from: start) {
+                if end + 1 - start == line.count, bytes[start...end].elementsEqual(line) { return true }
+                start = end + 1
+            }
+            return false
+        }
     }
 
     private struct Row {

@@ -37,6 +37,14 @@ private func joined(_ header: String, _ results: [String], stated: Int? = nil) -
         for header in ["id,note\n", "4\n", "3,4\n"] { #expect(joined(header, results) == (results.joined(), nil)) }
     }
 
+    @Test func aLoneColumnNameThatRecursMayBeData() {
+        let results = ["country\nid\ncountry\n", "country\n"]
+        #expect(joined("id,country\n", results).warning?.contains("also occurs among their rows") == true)
+        #expect(joined("id,country\n", results, stated: 1) == ("country\nid\ncountry\n", nil))
+        #expect(joined("id,country\n", [results[0]]) == (results[0], nil))
+        #expect(joined("id,country\n", ["country\nno country\n", "country\nDE\n"]).warning == nil)
+    }
+
     @Test func oneKeptNameAmongNewOnesCountsOnlyAboveNumbers() {
         let kept = joined("id;note\n", ["id,length\n1,17\n", "id,length\n", "id,length\n2,4\n"])
         #expect(kept == ("id,length\n1,17\n2,4\n", nil))
