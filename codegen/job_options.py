@@ -227,10 +227,10 @@ OPTIONS = [
             help="Decompress gzip, zstd, xz or bzip2. This is the default unless plain lines are cut with --lines, --shards, --bytes or --args.",
             note="by default without a sharder, or with a record option",
         ),
-        manifest=TEXT_ONLY, http=Via("decompress=1", note="by default with a record option, unless `shards` is 1"),
+        manifest=TEXT_ONLY, http=Via("decompress=1", note="by default with a record option"),
         swift=As(
             help="Whether input in gzip, zstd, xz or bzip2 is decompressed. If nil, a file is, and so are records other than plain lines in "
-            "memory, unless they are one shard.",
+            "memory.",
             note="by default as in HTTP, and always a `.file`",
         ),
         python=As(note="by default as in HTTP"),

@@ -60,11 +60,11 @@ public struct RecordFormat: Hashable, Sendable {
 }
 
 extension ScatterGatherSpec {
-    /// Whether compressed input is decompressed. By default it is not for plain lines without a header, or for a job
-    /// with one shard, because both pass on every byte unchanged.
+    /// Whether compressed input is decompressed. By default it is not for plain lines without a header, which pass
+    /// on every byte unchanged.
     /// - Parameter isPresumed: whether the caller knows that the user means the content even then, for example because
     ///   the user has left the size of the shards open.
     public func decompressesInput(isPresumed: Bool = false) -> Bool {
-        decompress ?? (isPresumed || RecordFormat(of: self) != .lines && sharder != .shards(1))
+        decompress ?? (isPresumed || RecordFormat(of: self) != .lines)
     }
 }

@@ -18,7 +18,7 @@ struct CommandLineInput: Sendable {
     /// Checks the input as far as that is possible without reading it. Only a sample sheet (`--rows`) is read here.
     init(_ flags: SourceFlags, _ options: JobOptions, for spec: ScatterGatherSpec) throws(CoterieError) {
         (path, sharder) = (flags.input == "-" ? nil : flags.input, try options.sharder())
-        presumesDecompression = options.sharders.isEmpty || RecordFormat(of: spec) != .lines
+        presumesDecompression = options.sharders.isEmpty
         var doubts: [String] = []
         let matches: [ShardFile]
         do {

@@ -121,6 +121,7 @@ def test_compressed_input_is_decoded_or_warned_about(cluster: coterie.Cluster) -
         cluster.submit("wc -l", input=data)
     assert cluster.submit("wc -l", input=data, decompress=True).result(TIMEOUT) == "1000\n"
     assert cluster.submit("cat", input=data, shards=1).result_bytes(TIMEOUT) == data
+    assert cluster.submit("wc -l", input=data, csv=True, shards=1).result(TIMEOUT) == "1000\n"
 
 
 def test_times_and_modes_arrive(cluster: coterie.Cluster, tmp_path: Path) -> None:

@@ -72,7 +72,7 @@ public struct ScatterOptions: Hashable, Sendable {
     /// Records end with a zero byte, as from find -print0.
     public var nulTerminated: Bool = false
     /// Whether input in gzip, zstd, xz or bzip2 is decompressed. If nil, a file is, and so are records other than plain
-    /// lines in memory, unless they are one shard.
+    /// lines in memory.
     public var decompress: Bool? = nil
     /// A project to ship as the working directory; honours .gitignore.
     public var workdir: String? = nil
