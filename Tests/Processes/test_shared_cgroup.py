@@ -104,3 +104,9 @@ def test_a_stream_leaf_with_a_killed_stage_gives_no_answer(node):
     leaf = f"while read n; do if [ $n = 2 ]; then {HOG} 2>&- | wc -c; else echo $n; fi; done"
     done = scatter(node, leaf, "--stream-leaf", "--shell=bash", "--parallel=1", stdin="1\n2\n3\n")
     assert (done.stdout, errors(node)) == ("1\n3\n", ["", "out of memory", ""]), done.stderr
+
+
+def test_a_command_is_the_first_choice_of_the_kernel_from_its_start(node):
+    """A child that it forked before that would be spared, and its sound neighbours would be killed instead."""
+    done = scatter(node, "cat /proc/self/oom_score_adj; :", "--index=1000", "--parallel=3")
+    assert done.stdout.split() == ["1000"] * 1000, done.stderr

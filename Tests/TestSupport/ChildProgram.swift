@@ -152,7 +152,8 @@ private final class Starter: @unchecked Sendable {
                                 descriptors: base,
                                 descriptor_count: Int32(descriptors.count), new_session: 1, new_group: 0,
                                 death_signal: SIGKILL,
-                                uid: user ?? -1, gid: user ?? -1, niceness: 0, limits: nil, limit_count: 0)
+                                uid: user ?? -1, gid: user ?? -1, niceness: 0, killed_first: 0, limits: nil,
+                                limit_count: 0)
                             return coterie_start_process(&options)
                         }
                     }

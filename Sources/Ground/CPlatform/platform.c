@@ -138,6 +138,12 @@ static int spawn_child(const struct coterie_spawn *options, int *moved, pid_t pa
     if (options->niceness > 0 && getpriority(PRIO_PROCESS, 0) < options->niceness
         && setpriority(PRIO_PROCESS, 0, options->niceness) != 0)
         return errno;
+    // After exec this would be too late for the program's first children. Linux applies it to a vfork child alone.
+    int score = options->killed_first ? open("/proc/self/oom_score_adj", O_WRONLY | O_CLOEXEC) : -1;
+    if (score >= 0) {
+        (void)!write(score, "1000", 4);
+        close(score);
+    }
     // First move all descriptors above the target numbers 0, 1, 2, …, and then assign those numbers. Otherwise an
     // assignment could overwrite a descriptor that is still needed. dup2 clears the close-on-exec flag.
     for (int i = 0; i < options->descriptor_count; i++) {

@@ -66,6 +66,9 @@ public final class ChildProcess: LoopHandleOwner {
         public var group: UInt32?
         /// The least niceness of the child, and of its session if that is new. 0 changes nothing.
         public var niceness: Int32 = 0
+        /// Makes the child and its descendants the out-of-memory killer's first choice, so that their supervisor
+        /// survives to report the kill.
+        public var isKilledFirst: Bool = false
         /// The child's soft resource limits, in the order of the resources. Empty keeps those of this process.
         public var limits: [UInt64] = []
 
@@ -187,7 +190,8 @@ public final class ChildProcess: LoopHandleOwner {
                                 new_session: options.newSession ? 1 : 0,
                                 new_group: options.newProcessGroup ? 1 : 0, death_signal: options.parentDeathSignal,
                                 uid: options.user.map { Int64($0) } ?? -1, gid: options.group.map { Int64($0) } ?? -1,
-                                niceness: options.niceness, limits: nil, limit_count: Int32(options.limits.count))
+                                niceness: options.niceness, killed_first: options.isKilledFirst ? 1 : 0, limits: nil,
+                                limit_count: Int32(options.limits.count))
                             return options.limits.withUnsafeBufferPointer {
                                 request.limits = $0.baseAddress
                                 return coterie_start_process(&request)

@@ -99,7 +99,6 @@ final class CommandProcess {
         errors = CommandErrors(loop: loop, stream: child?.error, keeping: AttemptFacts.errorLimit)
         if let child {
             disk.start(command: child.pid) { [weak self] in self?.kill() }
-            MemoryWatch.prefer(child.pid)
             peak.start(command: child.pid)
             kills.start(command: child.pid)
         }
@@ -125,6 +124,7 @@ final class CommandProcess {
         }
         (options.error, options.newSession, options.parentDeathSignal) = (.pipe, true, SIGKILL)
         options.niceness = niceness
+        options.isKilledFirst = true
         options.limits = PlainContainer.limits
         return options
     }

@@ -58,13 +58,4 @@ package struct MemoryWatch {
         let count: Int = text.withUnsafeMutableBytes { pread(events, $0.baseAddress, $0.count, 0) }
         return kills(in: text.prefix(max(count, 0)))
     }
-
-    /// Makes `process` and its later children the out-of-memory killer's first choice, so that their supervisor
-    /// survives to report the kill.
-    package static func prefer(_ process: Int32) {
-        let file: Int32 = open("/proc/\(process)/oom_score_adj", O_WRONLY | O_CLOEXEC)
-        guard file >= 0 else { return }
-        _ = writeAll(file, "1000".utf8)
-        close(file)
-    }
 }

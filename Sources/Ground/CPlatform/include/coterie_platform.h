@@ -45,6 +45,7 @@ struct coterie_spawn {
     int death_signal;  // sent when the thread that starts the child ends; 0 for none
     int64_t uid, gid;  // -1: unchanged; if either is set, supplementary groups are dropped
     int niceness;      // the least niceness of the child; 0: unchanged
+    int killed_first;  // the first choice of the out-of-memory killer
     const uint64_t *_Nullable limits;  // soft resource limits, in the order of the resources; the hard ones still apply
     int limit_count;
 };

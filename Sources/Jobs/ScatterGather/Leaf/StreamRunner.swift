@@ -133,7 +133,6 @@ final class StreamRunner: ShardRunner {
                 scratch: options.scratch),
             framing: spec.streamFrames ? .frames : spec.streamTagged ? .tagged : .lines,
             sizeLimit: StreamRunner.requestLimit)
-        MemoryWatch.prefer(process.processID)
         disk?.start(command: process.processID) { [weak process] in process?.kill() }
         kills?.start(command: process.processID)
         process.onOutput = { [weak self] in self?.checkKills() }
