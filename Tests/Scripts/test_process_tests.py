@@ -35,7 +35,8 @@ def repository(tmp_path, monkeypatch):
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     for folder in ("scripts/lib", "Tests/Processes", "Tests/Scripts", "clients/python/tests"):
         Path(folder).mkdir(parents=True)
-    for name in ("scripts/lib/run_pytest.py", "scripts/lib/cluster.py", "scripts/lib/hosts.py", "Tests/pytest.ini", "Tests/Processes/conftest.py"):
+    for name in ("scripts/lib/run_pytest.py", "scripts/lib/cluster.py", "scripts/lib/hosts.py", "scripts/lib/releases.py", "Tests/pytest.ini",
+                 "Tests/Processes/conftest.py"):
         shutil.copy(REPOSITORY / name, name)
 
 

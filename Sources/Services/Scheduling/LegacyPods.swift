@@ -81,9 +81,6 @@ extension PodRecord {
 }
 
 extension PodSpec {
-    /// Whether the pod has variables with literal values, which documents hide in a legacy pod.
-    public var hasLiteralValues: Bool { allContainers.contains { $0.environment.contains(where: \.isLiteral) } }
-
     /// The specification with each literal value replaced by a reference to a Secret that does not exist. Unlike a
     /// placeholder text, such a reference makes `apply` fail, so nobody can apply the printed pod by mistake.
     fileprivate var withoutLiteralValues: PodSpec {

@@ -281,7 +281,8 @@ private let put = "put 0 0 60 1\r\nx\r\n"
                 return answers
             }
             await port.waitForTheEnd()
-            let count = port.executed.count
+            // A pipeline stops before a command that would fail, so here it executes none.
+            let count = port.executed.count { if case .pipeline = $0 { false } else { true } }
             #expect(count > 1 && count < 400 && answers == String(repeating: "NOT_FOUND\r\n", count: count))
         }
     }
