@@ -10,7 +10,6 @@ from cluster import TIMEOUT, until
 from ssh_desk import machines
 from ssh_lab import install_programs
 
-pytestmark = [pytest.mark.long, pytest.mark.deadline(releases.BUILD_TIMEOUT)]
 OLD, FLOOR = 4, 7
 
 
@@ -39,7 +38,18 @@ def log(node):
     return (node.cluster.directory / f"{node.name}.log").read_text()
 
 
+def test_a_new_cluster_limited_to_the_floor_takes_its_commands(new_cluster):
+    cluster = new_cluster(1)
+    node = cluster.nodes[0]
+    node.environment["COTERIE_FEATURE_LEVEL"] = str(FLOOR)
+    with cluster:
+        assert node.client.run("scatter", "--index", "1", "--checkpoint", "state", "--leaf", "echo new") == "new\n"
+        assert level(node)["cluster"] == FLOOR
+
+
 @pytest.mark.parametrize("is_held", [False, True])
+@pytest.mark.long
+@pytest.mark.deadline(releases.BUILD_TIMEOUT)
 def test_a_stopped_cluster_rises_without_its_absent_member(old_cluster, programs, is_held):
     first, second, absent = old_cluster.nodes
     if is_held:
@@ -67,6 +77,8 @@ def test_a_stopped_cluster_rises_without_its_absent_member(old_cluster, programs
     assert old_cluster.await_level() > FLOOR
 
 
+@pytest.mark.long
+@pytest.mark.deadline(releases.BUILD_TIMEOUT)
 def test_an_agent_exits_beside_an_old_release_and_can_go_back(old_cluster, programs, previous_programs):
     node = old_cluster[old_cluster.leader()]
     old_cluster.kill([node.name], signal.SIGTERM)
@@ -82,6 +94,8 @@ def test_an_agent_exits_beside_an_old_release_and_can_go_back(old_cluster, progr
     assert node.client.run("gather", "result", "stored") == "a\nb\n"
 
 
+@pytest.mark.long
+@pytest.mark.deadline(releases.BUILD_TIMEOUT)
 def test_up_names_the_old_release_that_runs_on_ssh_hosts(programs, previous_programs, tmp_path):
     """It must not advise a recovery. The previous programs get an earlier number, which is all that a client checks."""
     for source in previous_programs.glob("coterie*"):
