@@ -99,4 +99,6 @@ public enum FeatureLevel {
     public static let unquotedSources: Int = 8
     /// Pods and workloads record whether a client without `admin` has decided what they run.
     public static let guestWork: Int = 8
+    /// Jobs and workloads are strict unless they say otherwise, and a strict job runs under the checked shell.
+    public static let strictByDefault: Int = 8
 }

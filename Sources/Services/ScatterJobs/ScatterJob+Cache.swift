@@ -30,12 +30,13 @@ public struct CacheKeys: TaggedRecord, Sendable {
 struct CacheRecipe: Hashable {
     private var spec: ScatterGatherSpec
     private var pod: PodSpec
+    private var rules: JobRules
 
     /// Starts from the whole specification and clears the fields that cannot change a result, so that a newly added
     /// option is part of the recipe by default.
     init?(of job: ScatterJob, inAnyImage: Bool = false) {
         guard job.spec.cache, let leaf = job.leafPod else { return nil }
-        (spec, pod) = (job.spec, leaf)
+        (spec, pod, rules) = (job.spec, leaf, job.rules)
         if inAnyImage { pod.workerImage = nil }
         let plain = ScatterGatherSpec.absent
         spec.merge = nil
@@ -88,7 +89,8 @@ struct CacheRecipe: Hashable {
         }.sorted()
         func differs<Value: Equatable>(_ part: (ScatterGatherSpec) -> Value) -> Bool { part(spec) != part(other.spec) }
         let options: [(name: String, differs: Bool)] = [
-            ("the setup", differs(\.setup)), ("--cache-setup", differs(\.cacheSetup)), ("--strict", differs(\.strict)),
+            ("the setup", differs(\.setup)), ("--cache-setup", differs(\.cacheSetup)),
+            ("the checks of a strict job", rules != other.rules),
             ("--shell", differs(\.shell)), ("--ok-exit", differs(\.okExit)), ("--on", differs(\.nodeSelector)),
             ("--cpus", differs(\.resources.cpuMilli)), ("--gpus", differs(\.resources.gpus)),
             ("--copy-files", differs(\.copyFiles)),

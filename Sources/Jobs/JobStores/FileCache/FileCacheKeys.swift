@@ -27,7 +27,9 @@ struct FileCacheKeys: Equatable, Sendable {
         // The thread count and the number of GPUs are part of the key, because the setup can see both.
         let limits: String =
             "\(job.spec.resources.cpuMilli > 0 ? job.spec.slotsPerShard : 0) \(job.spec.resources.gpus)"
-        let shell: String = (job.spec.shell ?? "") + (job.spec.strict ? "\nstrict" : "")
+        let shell: String =
+            (job.spec.shell ?? "") + (job.spec.strict ? "\nstrict" : "")
+            + (job.rules == .checked ? "\nchecked" : "")
         setup = try FileCacheKeys.hash(["setup", job.owner, files, command, shell, limits] + variables)
     }
 
