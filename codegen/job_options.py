@@ -115,8 +115,10 @@ OPTIONS = [
         manifest=As(help="With streamLeaf: each line begins with an id, which its answer repeats. Default false."),
     ),
     Option(
-        "strict", kinds.SWITCH, "Run under bash -euo pipefail, start every shard from the same files, and fail if input or results may be wrong.",
-        Field(128),
+        "strict", kinds.DEFAULT_ON,
+        "If false: count only a line's own exit code, keep state between shards, and only warn about doubtful input and results. Default true.",
+        Field(128, type="Bool", help="Whether commands are checked, shards start from the same state, and doubts are errors."), in_service=True,
+        cli=As(help="--no-strict: count only a line's own exit code, keep state between shards, and only warn about doubtful input and results."),
     ),
     Option(
         "setup", kinds.COMMAND, "A command that prepares each leaf's directory, once.", Field(20), in_service=True,
@@ -369,6 +371,7 @@ OTHER_FIELDS = [
     Field(16, "sharesSlots", "Bool", help="Use every core of every node, and share them with other jobs, instead of running `parallel` leaves."),
     Field(24, "shardsAreFiles", "Bool", help="Each shard is a file: its path, a zero byte, and its content. The sharder is `arguments`."),
     Field(None, "hasExplicitKeep", "Bool", help="The submitter has given `keep`, perhaps with its default value."),
+    Field(None, "hasExplicitStrict", "Bool", help="The submitter has given `strict`, so the cluster's level does not decide it."),
     Field(None, "resources", "ResourceAmounts", "ResourceAmounts()", "What one leaf may use. Zero means no limit."),
     Field(None, "files", "[String: [UInt8]]", help="Files for the working directory of the leaves: relative path to content."),
     Field(None, "input", "[UInt8]?", help="Input that a manifest or a request contains. Nil if a client streams the input, or if there is none."),

@@ -64,6 +64,11 @@ SWITCH = Kind(
 )
 #: A switch whose default depends on other options.
 OVERRIDE = Kind("Bool?", Form("Bool", "$ ? true : nil"), swift=Form("Bool?"), python=Form("bool"))
+#: A switch that is on by default, and has a flag with `--no-`. The specification records whether it was given.
+DEFAULT_ON = Kind(
+    "Bool?", Form("Bool?"), Form(".boolean", "$?.boolean"), Form(".boolean", "$ == true ? true : $ == false ? false : nil"),
+    Form("Bool?"), Form("bool", "bool($)"),
+)
 COUNT = Kind(
     "Int?", Form("Int?"), Form(".integer(#)", "$?.integer.map { Int($0) }"), Form(".integer(#)", "$?.intValue.map { Int($0) }"),
     Form("Int?"), Form("int"), attributes="transform: parseNumber(in: #)", value_name="number",

@@ -204,6 +204,8 @@ def flag_property(option: Option) -> str:
 def flag(option: Option) -> str:
     kind, type, text = option.kind_in(CLI), form(option, CLI).type, quoted(help_text(option, CLI))
     spellings = [f'.customLong("{alias[2:]}")' if alias.startswith("--") else f'.customShort("{alias[1]}")' for alias in option.aliases]
+    if kind is kinds.DEFAULT_ON:
+        return f"@Flag(inversion: .prefixedNo, exclusivity: .chooseLast, help: {text})\nvar {flag_property(option)}: {type}"
     arguments = [
         spellings and f"name: [{', '.join(spellings)}]",
         kind.bare and f"defaultAsFlag: {quoted(kind.bare)}",
@@ -247,6 +249,9 @@ def flags() -> str:
 
 def expanded_flag(option: Option) -> str:
     name, field = quoted(option.name_in(CLI)), field_of(option)
+    if option.kind is kinds.DEFAULT_ON:
+        is_given, negated = f"spec.hasExplicit{field.name.title()}", quoted("--no-" + option.name_in(CLI)[2:])
+        return f"if !spec.{field.name} {{ flags.append({negated}) }} else if {is_given} {{ flags.append({name}) }}"
     if form(option, CLI).type == "Bool":
         return f"if spec.{field.name}{' == true' * field.type.endswith('?')} {{ flags.append({name}) }}"
     if field.type.endswith("?"):
@@ -335,12 +340,21 @@ def library() -> str:
         default = field_of(option).default if option.name in SWIFT_DEFAULTS else empty_value(library_type(option))
         return f"{option.name_in(SWIFT)}: {library_type(option)} = {default}"
 
+    def storage(option: Option) -> str:
+        return f"given{option.name.title()}" if option.kind is kinds.DEFAULT_ON else option.name_in(SWIFT)
+
+    def properties(option: Option) -> list[str]:
+        if option.kind is not kinds.DEFAULT_ON:
+            return ["public var " + declaration(option)]
+        accessors = f"get {{ {storage(option)} ?? true }} set {{ {storage(option)} = newValue }}"
+        return [f"public var {option.name_in(SWIFT)}: Bool {{ {accessors} }}", f"private var {storage(option)}: Bool? = nil"]
+
     options, parameters = declared(SWIFT), [BY_NAME[name] for name in SWIFT_INITIALIZER]
-    copies = [f"options.{option.member} = {applied(form(option, SWIFT).conversion, option.name_in(SWIFT))}" for option in options]
+    copies = [f"options.{option.member} = {applied(form(option, SWIFT).conversion, storage(option))}" for option in options]
     return source("The options of a scatter job as properties.", ["Model", "Transport"], f"""
 /// The options of `coterie scatter`, with the same defaults. The others are part of ``ScatterInput`` and ``Gather``.
 public struct ScatterOptions: Hashable, Sendable {{
-{indented((line for option in options for line in (*comment(help_text(option, SWIFT)), "public var " + declaration(option))), 1)}
+{indented((line for option in options for line in (*comment(help_text(option, SWIFT)), *properties(option))), 1)}
 
     public init(
 {indented((declaration(option) + "," for option in parameters), 2).removesuffix(",")}

@@ -3,6 +3,6 @@
 extension CoterieError {
     /// - Parameter doubt: the text of the warning, including its remedy.
     public init(doubt: String, code: Code = .badInput) {
-        self.init(code, doubt, hint: "in a strict job this is an error")
+        self.init(code, doubt, hint: "if that is intended, --no-strict makes this a warning")
     }
 }

@@ -32,6 +32,7 @@ extension JobOptions {
         var spec = ScatterGatherSpec(name: name ?? id, leaf: "", sharder: try sharder() ?? .lines(1))
         copy(into: &spec)
         spec.hasExplicitKeep = keep != nil
+        (spec.strict, spec.hasExplicitStrict) = (strict ?? true, strict != nil)
         (spec.sharesSlots, spec.shardsAreFiles) = (parallel == nil, hasFileShards || hasRows)
         if let why = spec.cacheViolation { throw CoterieError(.badInput, why) }
         return spec

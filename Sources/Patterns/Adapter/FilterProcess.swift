@@ -35,7 +35,7 @@ final class FilterProcess {
     /// How long to wait for missing lines. After that the process's input is closed, which makes it flush its output.
     private static let timeout: TimeSpan = .seconds(5)
 
-    init(loop: EventLoop, command: String, grace: TimeSpan) throws(CoterieError) {
+    init(loop: EventLoop, command: String, isStrict: Bool, grace: TimeSpan) throws(CoterieError) {
         var onExit: ((Int32) -> Void)?
         child = try ChildCommand(loop: loop, words: ["/bin/sh", "-c", command], input: .pipe, output: .pipe) {
             onExit?($0)

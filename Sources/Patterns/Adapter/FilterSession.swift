@@ -41,6 +41,7 @@ final class FilterSession {
     let group: AdapterGroup
     private let loop: EventLoop
     private let command: String
+    private let isStrict: Bool
     private let grace: TimeSpan
     private let inputs: AdapterInputs
     private let history: FilterHistory
@@ -58,11 +59,12 @@ final class FilterSession {
     private static let setAsideLimit: Int = 10
 
     init(
-        loop: EventLoop, command: String, grace: TimeSpan, group: AdapterGroup, inputs: AdapterInputs,
+        loop: EventLoop, command: String, isStrict: Bool, grace: TimeSpan, group: AdapterGroup, inputs: AdapterInputs,
         history: FilterHistory
     ) {
         self.loop = loop
         self.command = command
+        self.isStrict = isStrict
         self.grace = grace
         self.group = group
         self.inputs = inputs
@@ -94,7 +96,7 @@ final class FilterSession {
         guard let batch, let piece = batch.pieces.last else { return }
         if process == nil {
             do throws(CoterieError) {
-                process = try FilterProcess(loop: loop, command: command, grace: grace)
+                process = try FilterProcess(loop: loop, command: command, isStrict: isStrict, grace: grace)
             } catch {
                 return giveUp("the filter cannot be started: \(error.message)")
             }

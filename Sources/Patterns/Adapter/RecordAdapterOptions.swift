@@ -145,6 +145,8 @@ public struct RecordAdapterOptions: Sendable {
     /// `--require-fields`: a report is rejected if any of the ``wantedFields`` is missing from all its records.
     public var requiresFields: Bool = false
     public var work: Work
+    /// False with `--no-strict`.
+    public var isStrict: Bool = true
     public var reading = ReadingOptions()
     public var series = SeriesOptions()
     public var shape: RecordShape = RecordShape()

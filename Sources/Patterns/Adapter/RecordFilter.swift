@@ -8,6 +8,7 @@ import Model
 final class RecordFilter: AdapterEngine {
     private let loop: EventLoop
     private let command: String
+    private let isStrict: Bool
     private let grace: TimeSpan
     private let inputs: AdapterInputs
     private let history: FilterHistory = FilterHistory()
@@ -28,6 +29,7 @@ final class RecordFilter: AdapterEngine {
     ) {
         self.loop = loop
         self.command = command
+        isStrict = options.isStrict
         grace = options.grace
         var options = options
         options.reading.checksEncoding = false
@@ -116,7 +118,8 @@ final class RecordFilter: AdapterEngine {
 
     private func startSession(for group: AdapterGroup) -> FilterSession {
         let session = FilterSession(
-            loop: loop, command: command, grace: grace, group: group, inputs: inputs, history: history)
+            loop: loop, command: command, isStrict: isStrict, grace: grace, group: group, inputs: inputs,
+            history: history)
         session.onChange = { [weak self] in self?.pump() }
         sessions.append(session)
         return session

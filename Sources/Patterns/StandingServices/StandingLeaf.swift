@@ -23,6 +23,8 @@ public struct StandingLeafOptions: Sendable {
     public var shardTimeout = TimeSpan.seconds(60)
     /// A directory with files for the working directories.
     public var files: String?
+    /// False with `--no-strict`.
+    public var isStrict: Bool = true
 
     public init(layout: StandingLayout, index: Int, command: String, listen: SocketAddress) {
         self.layout = layout

@@ -15,8 +15,8 @@ final class StandingMerge {
 
     /// Calls `done` once, possibly at once, with the result and the end of the standard error.
     static func run(
-        _ command: String, input: [UInt8], variables: [String: String], in directory: String?, loop: EventLoop,
-        done: @escaping (Result<[UInt8], CoterieError>, [UInt8]) -> Void
+        _ command: String, isStrict: Bool, input: [UInt8], variables: [String: String], in directory: String?,
+        loop: EventLoop, done: @escaping (Result<[UInt8], CoterieError>, [UInt8]) -> Void
     ) {
         let merge = StandingMerge(loop: loop)
         do {

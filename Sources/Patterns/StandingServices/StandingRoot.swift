@@ -21,6 +21,8 @@ public struct StandingRootOptions: Sendable {
     public var minSuccess = 1.0
     /// A directory with files for the merge.
     public var files: String?
+    /// False with `--no-strict`.
+    public var isStrict: Bool = true
 
     public init(layout: StandingLayout, leafAddress: String, listen: SocketAddress) {
         self.layout = layout
@@ -283,8 +285,9 @@ public final class StandingRoot: SuppliedContainer, ProgressSource {
         if entry.body.count <= 64 << 10, !entry.body.contains(0) {
             variables["COTERIE_REQUEST"] = String(validating: entry.body, as: UTF8.self)
         }
-        StandingMerge.run(command, input: tally.joined, variables: variables, in: directory, loop: loop) {
-            [self] result, errors in
+        StandingMerge.run(
+            command, isStrict: options.isStrict, input: tally.joined, variables: variables, in: directory, loop: loop
+        ) { [self] result, errors in
             switch result {
             case .success(let output): answer(output)
             case .failure(let error):

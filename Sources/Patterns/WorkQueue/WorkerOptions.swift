@@ -16,6 +16,8 @@ public struct WorkerOptions: Sendable {
     public var concurrency = 1
     /// The command to run. A single word is run by `/bin/sh -c`.
     public var command: [String]
+    /// False with `--no-strict`.
+    public var isStrict: Bool = true
     /// The parent of the scratch directories: `$TMPDIR`, else `/tmp`.
     public var scratch: String = environmentVariable("TMPDIR") ?? "/tmp"
     /// The working directory of the command; nil for a scratch directory.

@@ -189,6 +189,7 @@ package struct AdapterCommand: StrictCommand {
         transform: { try SeriesOptions.Label(text: $0) })
     var label: [SeriesOptions.Label] = []
     @Flag(help: "Read 12,5 as a number for Prometheus.") var decimalComma = false
+    @OptionGroup var checks: StrictFlag
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     package init() {}
@@ -227,6 +228,7 @@ package struct AdapterCommand: StrictCommand {
         options.series.labels = label
         options.series.hasDecimalComma = decimalComma
         options.isReport = report
+        options.isStrict = checks.isStrict
         options.skipsBadRecords = skipBadRecords
         if let records { options.shape.path = try RecordShape.path(text: records) }
         options.shape.fields = field

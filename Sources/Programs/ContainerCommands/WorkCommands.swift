@@ -40,6 +40,7 @@ struct WorkerFlags: ParsableArguments {
             "Keep the command running: it reads jobs and answers each, as lines with an id, plain lines or frames.",
             valueName: "tagged|lines|frames"))
     var stream: String?
+    @OptionGroup var checks: StrictFlag
 
     func options(tube: String, command: [String]) throws(CoterieError) -> WorkerOptions {
         let tubes = tubeNames(in: tube)
@@ -53,6 +54,7 @@ struct WorkerFlags: ParsableArguments {
         if let backoff { options.firstDelay = backoff }
         if let grace { options.grace = grace }
         options.directory = workdir
+        options.isStrict = checks.isStrict
         options.timeLimit = timeLimit
         options.stream = stream.flatMap(WorkerOptions.Stream.init)
         if let stream, options.stream == nil {

@@ -26,6 +26,7 @@ struct StandingFlags: ParsableArguments {
     @Option(
         help: ArgumentHelp("A directory with files for the commands.", valueName: "directory"), completion: .directory)
     var files: String?
+    @OptionGroup var checks: StrictFlag
 
     func layout() throws(CoterieError) -> StandingLayout {
         try StandingLayout(shards: shards, leaves: leaves, replicas: replicas ?? 1)
@@ -70,6 +71,7 @@ package struct ServiceRootCommand: StrictCommand {
             listen: try resolveAddress(standing.listen, for: "--listen"))
         (options.merge, options.files) = (merge, standing.files.map(absolutePath))
         (options.deadline, options.minSuccess) = (deadline ?? options.deadline, minSuccess ?? options.minSuccess)
+        options.isStrict = standing.checks.isStrict
         try StandingFlags.run { [options] loop in SuppliedRun(StandingRoot(loop: loop, options: options)) }
     }
 }
@@ -118,6 +120,7 @@ package struct ServiceLeafCommand: StrictCommand {
         (options.setup, options.warmup, options.files) = (setup, warmup, standing.files.map(absolutePath))
         (options.usesFrames, options.shardTimeout) = (frames, shardTimeout ?? options.shardTimeout)
         options.usesTags = tagged
+        options.isStrict = standing.checks.isStrict
         try StandingFlags.run { [options] loop in SuppliedRun(StandingLeaf(loop: loop, options: options)) }
     }
 }

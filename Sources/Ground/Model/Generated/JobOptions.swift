@@ -164,7 +164,7 @@ public struct JobOptions: Sendable {
     public var streamLeaf: Bool = false
     public var frames: Bool = false
     public var tagged: Bool = false
-    public var strict: Bool = false
+    public var strict: Bool? = nil
     public var setup: String? = nil
     public var cacheSetup: Bool = false
     public var shell: String? = nil
@@ -236,7 +236,7 @@ public struct JobOptions: Sendable {
         spec.streamLeaf = streamLeaf
         spec.streamFrames = frames
         spec.streamTagged = tagged
-        spec.strict = strict
+        if let strict { spec.strict = strict }
         if let setup { spec.setup = setup }
         spec.cacheSetup = cacheSetup
         if let shell { spec.shell = shell }

@@ -74,7 +74,7 @@ public struct ScatterGatherSpec: Hashable, Sendable {
     public var here: String?
     /// Give each leaf a plain copy of the shipped files, however large, and let it run the setup itself.
     public var copyFiles: Bool
-    /// Run under bash -euo pipefail, start every shard from the same files, and fail if input or results may be wrong.
+    /// Whether commands are checked, shards start from the same state, and doubts are errors.
     public var strict: Bool
     /// With `streamLeaf`: each line begins with an id, which its answer repeats; other output goes to the log.
     public var streamTagged: Bool
@@ -110,6 +110,8 @@ public struct ScatterGatherSpec: Hashable, Sendable {
     public var decompress: Bool?
     /// The submitter has given `keep`, perhaps with its default value.
     public var hasExplicitKeep: Bool
+    /// The submitter has given `strict`, so the cluster's level does not decide it.
+    public var hasExplicitStrict: Bool
     /// What one leaf may use. Zero means no limit.
     public var resources: ResourceAmounts
     /// Files for the working directory of the leaves: relative path to content.
@@ -168,6 +170,7 @@ public struct ScatterGatherSpec: Hashable, Sendable {
         nulTerminated: Bool = false,
         decompress: Bool? = nil,
         hasExplicitKeep: Bool = false,
+        hasExplicitStrict: Bool = false,
         resources: ResourceAmounts = ResourceAmounts(),
         files: [String: [UInt8]] = [:],
         input: [UInt8]? = nil
@@ -222,6 +225,7 @@ public struct ScatterGatherSpec: Hashable, Sendable {
         self.nulTerminated = nulTerminated
         self.decompress = decompress
         self.hasExplicitKeep = hasExplicitKeep
+        self.hasExplicitStrict = hasExplicitStrict
         self.resources = resources
         self.files = files
         self.input = input

@@ -39,8 +39,10 @@ public struct ScatterOptions: Hashable, Sendable {
     public var frames: Bool = false
     /// With streamLeaf: each line begins with an id, which its answer repeats; other output goes to the log.
     public var tagged: Bool = false
-    /// Run under bash -euo pipefail, start every shard from the same files, and fail if input or results may be wrong.
-    public var strict: Bool = false
+    /// If false: count only a line's own exit code, keep state between shards, and only warn about doubtful input and
+    /// results. Default true.
+    public var strict: Bool { get { givenStrict ?? true } set { givenStrict = newValue } }
+    private var givenStrict: Bool? = nil
     /// A command that prepares each leaf's directory, once.
     public var setup: String? = nil
     /// Run the setup once for each node, and reuse its result in your later jobs with the same files.
@@ -139,7 +141,7 @@ public struct ScatterOptions: Hashable, Sendable {
         options.streamLeaf = streamLeaf
         options.frames = frames
         options.tagged = tagged
-        options.strict = strict
+        options.strict = givenStrict
         options.setup = setup
         options.cacheSetup = cacheSetup
         options.shell = shell

@@ -58,8 +58,8 @@ struct GatherFlags: JobFlags {
     var frames: Bool = false
     @Flag(help: "With --stream-leaf: each line begins with an id, which its answer repeats; other output goes to the log.")
     var tagged: Bool = false
-    @Flag(help: "Run under bash -euo pipefail, start every shard from the same files, and fail if input or results may be wrong.")
-    var strict: Bool = false
+    @Flag(inversion: .prefixedNo, exclusivity: .chooseLast, help: "--no-strict: count only a line's own exit code, keep state between shards, and only warn about doubtful input and results.")
+    var strict: Bool?
     @Option(parsing: .unconditional, help: ArgumentHelp("A command that prepares each leaf's directory, once.", valueName: "command"))
     var setup: String?
     @Flag(help: "Run the setup once for each node, and reuse its result in your later jobs with the same files.")

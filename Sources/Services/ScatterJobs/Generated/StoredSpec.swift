@@ -64,6 +64,7 @@ extension ScatterGatherSpec {
         spec.nulTerminated = false
         spec.decompress = nil
         spec.hasExplicitKeep = false
+        spec.hasExplicitStrict = false
         spec.files = [:]
         spec.input = nil
         return spec

@@ -141,13 +141,13 @@ class Cluster(Submitter, Maps):
         fields |= {"leaf": command, "template": _template(options["template"]), "rows": options["rows"] is not None or None}
         fields |= {"args": options["args"] is not None or None, "shardFiles": options["shard_files"] is not None or None}
         fields |= _here.fields(options["here"])
-        with strictly(bool(options["strict"])):
+        with strictly(options["strict"] is not False):
             tree = project_tree(options["workdir"], options["files"])
         uploads = Uploads()
         uploads.inherit(_chain.source_ids(options))
         uploads.add(tree.values())
         with (
-            strictly(bool(options["strict"])),
+            strictly(options["strict"] is not False),
             _input(options, tree, query, uploads) as given,
             opening(self._transport, fields, tree) as job,
             self._with_row_files(job, given, tree, uploads) if options["file_columns"] else contextlib.nullcontext(given) as upload,

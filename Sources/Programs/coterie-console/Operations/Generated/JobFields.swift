@@ -28,7 +28,7 @@ extension JobOptions {
         APIField(name: "streamLeaf", schema: .boolean, isRequired: false, text: "Start the leaf once, and pass it many shards: a line of output for each line of input."),
         APIField(name: "frames", schema: .boolean, isRequired: false, text: "With streamLeaf: each shard and answer is a 4-byte big-endian length and that many bytes."),
         APIField(name: "tagged", schema: .boolean, isRequired: false, text: "With streamLeaf: each line begins with an id, which its answer repeats; other output goes to the log."),
-        APIField(name: "strict", schema: .boolean, isRequired: false, text: "Run under bash -euo pipefail, start every shard from the same files, and fail if input or results may be wrong."),
+        APIField(name: "strict", schema: .boolean, isRequired: false, text: "If false: count only a line's own exit code, keep state between shards, and only warn about doubtful input and results. Default true."),
         APIField(name: "setup", schema: .string, isRequired: false, text: "A command that prepares each leaf's directory, once."),
         APIField(name: "cacheSetup", schema: .boolean, isRequired: false, text: "Run the setup once for each node, and reuse its result in your later jobs with the same files."),
         APIField(name: "shell", schema: .string, isRequired: false, text: "The shell for leaf, setup and merge, such as bash: a name in PATH, or a path (default /bin/sh)."),
@@ -90,7 +90,7 @@ extension JobOptions {
         self.streamLeaf = body["streamLeaf"] == true
         self.frames = body["frames"] == true
         self.tagged = body["tagged"] == true
-        self.strict = body["strict"] == true
+        self.strict = body["strict"] == true ? true : body["strict"] == false ? false : nil
         self.setup = body["setup"]?.stringValue
         self.cacheSetup = body["cacheSetup"] == true
         self.shell = body["shell"]?.stringValue

@@ -12,7 +12,7 @@ _IS_STRICT: ContextVar[bool] = ContextVar("is_strict", default=False)
 
 
 def doubt_error(text: str, code: str = "badInput") -> CoterieError:
-    return CoterieError(code, text, "in a strict job this is an error")
+    return CoterieError(code, text, "if that is intended, strict=False makes this a warning")
 
 
 def doubt(text: str) -> None:

@@ -44,7 +44,7 @@ FIELDS: dict[str, tuple[str, Callable[[Any], object]]] = {
     "stream_leaf": ("streamLeaf", lambda value: value or None),
     "frames": ("frames", lambda value: value or None),
     "tagged": ("tagged", lambda value: value or None),
-    "strict": ("strict", lambda value: value or None),
+    "strict": ("strict", lambda value: bool(value)),
     "setup": ("setup", lambda value: value),
     "cache_setup": ("cacheSetup", lambda value: value or None),
     "shell": ("shell", lambda value: value),
@@ -109,7 +109,7 @@ class Submitter(abc.ABC):
         stream_leaf: bool = False,
         frames: bool = False,
         tagged: bool = False,
-        strict: bool = False,
+        strict: bool | None = None,
         setup: str | None = None,
         cache_setup: bool = False,
         shell: str | None = None,
@@ -173,7 +173,8 @@ class Submitter(abc.ABC):
         stream_leaf: Start the leaf once, and pass it many shards: a line of output for each line of input.
         frames: With stream_leaf: each shard and answer is a 4-byte big-endian length and that many bytes.
         tagged: With stream_leaf: each line begins with an id, which its answer repeats; other output goes to the log.
-        strict: Run under bash -euo pipefail, start every shard from the same files, and fail if input or results may be wrong.
+        strict: If false: count only a line's own exit code, keep state between shards, and only warn about doubtful input and
+            results. Default true.
         setup: A command that prepares each leaf's directory, once.
         cache_setup: Run the setup once for each node, and reuse its result in your later jobs with the same files.
         shell: The shell for leaf, setup and merge, such as bash: a name in PATH, or a path (default /bin/sh).

@@ -1,0 +1,13 @@
+// `--strict` and `--no-strict` of the containers that run a user's command outside a job.
+import ArgumentParser
+
+package struct StrictFlag: ParsableArguments {
+    @Flag(
+        inversion: .prefixedNo, exclusivity: .chooseLast,
+        help: "--no-strict: count only a line's own exit code, and trust that answers match their requests.")
+    private var strict: Bool?
+
+    package init() {}
+
+    package var isStrict: Bool { strict ?? true }
+}
