@@ -178,7 +178,7 @@ extension Integration {
                     run --cache-setup > first; run --cache-setup --retries 1 > second; distinct first second
                     for change in '' '--cache-setup --env A=1' '--cache-setup --shell bash' '--cache-setup --cpus 1'; do run $change | grep -cxf first || true; done
                     echo 2 > f; run --cache-setup | grep -cxf first || true
-                    setup='echo outside$(printenv COTERIE_JOB) > /tmp/id; ln -s /tmp/id id'; run --cache-setup; run --cache-setup
+                    setup='echo outside${COTERIE_JOB-} > /tmp/id; ln -s /tmp/id id'; run --cache-setup; run --cache-setup
                     """#, prints: "1\n0\n0\n0\n0\n0\n" + String(repeating: "outside\n", count: 4))
             }
         }

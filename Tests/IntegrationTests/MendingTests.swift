@@ -91,7 +91,7 @@ extension Integration {
             try await withCluster(1) { cluster in
                 let leaf = """
                     [ $COTERIE_SHARD = 0 ] || [ -n "$B" ] || { trap 'echo 5 > $COTERIE_OUT/step; echo saved; exit 1' TERM; sleep 600 & wait; }
-                    echo $A $B $(cat made) $OMP_NUM_THREADS $MKL_NUM_THREADS $((${COTERIE_DEADLINE_MILLISECONDS:-0} / 1000))
+                    echo $A ${B-} $(cat made) $OMP_NUM_THREADS $MKL_NUM_THREADS $((${COTERIE_DEADLINE_MILLISECONDS:-0} / 1000))
                     """
                 let first = try await cluster.coterie([
                     "scatter", "--name", "j", "--index", "2", "--shard-timeout", "15s", "--retries", "0", "--cpus",

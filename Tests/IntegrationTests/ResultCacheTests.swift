@@ -103,7 +103,7 @@ extension Integration {
                 #"""
                 look='env | grep -E "^COTERIE_(SHARD|JOB|DEADLIN)" | sort | xargs echo set:'
                 coterie scatter --cache --grid n=1 --deadline 1h --setup "$look > setup" --leaf "cat setup; $look"
-                echo x | coterie scatter --cache --stream-leaf --leaf "read -r n; $look; read -r n"
+                echo x | coterie scatter --cache --stream-leaf --leaf "read -r n; $look; read -r n || true"
                 coterie scatter --cache --index 2 --leaf "$look"
                 for count in 2 2 3; do ran --index $count --leaf "$token"; done
                 coterie scatter --cache --grid n=1 --leaf 'echo ${COTERIE_SHARDS}' 2>&1 | grep -o 'names COTERIE_SHARDS'

@@ -20,7 +20,7 @@ extension Integration {
                 let staying = try cluster.launch(
                     ["scatter", "--index", "2", "--parallel", "1", "--leaf", leave], extra: first)
                 try await eventually("the first job has run a shard", within: 60) { !staying.output.isEmpty }
-                let look = "ls left $HOME/left /tmp/left 2>/dev/null; id -u"
+                let look = "ls left $HOME/left /tmp/left 2>/dev/null || true; id -u"
                 let seen = try await cluster.coterie(["scatter", "--index", "1", "--leaf", look], extra: second)
                 #expect(seen.code == 0 && seen.lines.count == 1 && seen.stdout != staying.output, "\(seen)")
                 staying.signal(SIGINT)

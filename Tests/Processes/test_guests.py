@@ -134,7 +134,7 @@ def test_an_operator_cannot_steer_the_owners_work(programs):
 
 
 def test_no_pod_sees_another_node_of_the_account(programs):
-    keys = "find /home -name '*.key' -o -name agent.yaml -o -name ssh-login.json 2>/dev/null | grep -v runner.key; cat /home/nodes/plain"
+    keys = "find /home -name '*.key' -o -name agent.yaml -o -name ssh-login.json 2>/dev/null | grep -v runner.key || true; cat /home/nodes/plain"
     with machines(programs, "lab1", "lab2") as (desk, host, other):
         host.run("install -d -o ada /home/nodes && echo plain >/home/nodes/plain", "root")
         desk.run(UP + "--hosts lab1 --data /home/nodes --shared-dir /home/nodes --shared-dir /home/ada")

@@ -72,7 +72,7 @@ def test_each_user_writes_as_itself_and_nobody_else_acts_as_it(new_cluster):
 
         is_hidden = f"test -c {cluster.key} && find {cluster.nodes[0].data} {cluster.nodes[1].data} -mindepth 1"
         for name, client, other in (("alice", alice, "bob"), ("bob", bob, "alice")):
-            leaf = f"touch mine; id -un; id -Gn; echo $COTERIE_NODE; touch ../{other}/theirs; {is_hidden}"
+            leaf = f"touch mine; id -un; id -Gn; echo $COTERIE_NODE; touch ../{other}/theirs || true; {is_hidden}"
             output = client.run("scatter", "--here", "--index", "1", "--leaf", leaf, "--merge", "cat; id -un; ls")
             assert output.splitlines() == [name, f"{name} {stand_ins.GROUP}", "n0", name, "mine"]
             assert [(path.name, path.owner()) for path in homes[name].iterdir()] == [("mine", name)]

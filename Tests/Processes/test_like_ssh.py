@@ -144,7 +144,7 @@ def test_a_job_sees_what_ssh_sees(programs):
         assert desk.run(job("echo $TOKEN $CUDA_VISIBLE_DEVICES", "--gpus 1")) == "hunter3 0\n"
         desk.run(CACHED, says=["reused 3 of 3"])
         desk.run(f"{AGAIN} --unset like-ssh && {CACHED}", says=["reused 3 of 3"])
-        assert desk.run(job("echo x$TOKEN")) == "x\n"
+        assert desk.run(job("echo x${TOKEN-}")) == "x\n"
         host.run(f"test ! -e {DATA}/ssh-login.json")
         desk.run(f"echo 'PATH=$PATH:/srv' >>.bashrc; {AGAIN} --like-ssh && {CACHED}", says=["reused 0 of 3"])
 
@@ -218,7 +218,7 @@ def test_nobody_else_gains_from_the_setting(programs):
         desk.run(job("echo $TOKEN >kept; pwd >~/place; sleep 600", "--detach --name own"))
         place = until("its shard runs", lambda: desk.attempt("cat place").stdout.strip())
         assert desk.run(f"coterie exec gather-own-leaf-0 -- cat {place}/kept") == "hunter2\n"
-        look = f"echo x$TOKEN; cat {place}/kept {data}/ssh-login.json /home/ada/.ssh/id*; grep -l hunter2 /proc/*/environ; true"
+        look = f"echo x${{TOKEN-}}; cat {place}/kept {data}/ssh-login.json /home/ada/.ssh/id* || true; grep -l hunter2 /proc/*/environ || true"
         marks = {"env": [{"name": "COTERIE_LOGIN_ENV", "value": "1"}]}
         for number, rights in enumerate(("--role operator", "--role runner", "--role runner --account ada")):
             desk.run(f"coterie credential create {rights} --name guest{number} --file {number}.key")
@@ -312,7 +312,7 @@ def test_an_input_is_not_removed_from_a_directory_that_has_replaced_its_own(new_
             path.parent.mkdir(parents=True)
             path.write_text("kept")
         for line in ("rm -r data; ln -s ~/store data", "mount --bind ~/store data"):
-            cluster.client().run("scatter", *inputs, "--setup", "mkdir data", "--leaf", f'test -e "$1"; {line}')
+            cluster.client().run("scatter", *inputs, "--setup", "mkdir data", "--leaf", f'ls -d "$1"; {line}')
             until("its pods have ended", lambda: not cluster.client().json("get", "pods")["items"])
             assert [path for path in paths if not path.exists()] == [], line
 

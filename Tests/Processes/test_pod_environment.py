@@ -95,7 +95,7 @@ def test_only_the_owners_jobs_get_the_owners_programs_and_ssh_keys(new_cluster):
     hosts.run(["mount", "--bind", str(home), "/home"])
     cluster.nodes[0].environment["HOME"] = "/home"
     (cluster.directory / "session-path").write_text("/home/bin:.:/usr/bin")
-    look = ["scatter", "--index", "1", "--leaf", "align; env true; cat /home/.ssh/id; true"]
+    look = ["scatter", "--index", "1", "--leaf", "align || true; env true; cat /home/.ssh/id || true"]
     with cluster:
         owner = cluster.client()
 

@@ -9,7 +9,7 @@ import coterie
 
 
 def test_a_failed_shard_shows_what_it_wrote_and_a_retry_mends_it(cluster: coterie.Cluster, tmp_path: Path) -> None:
-    command = "echo $1 $OMP_NUM_THREADS; echo e >&2; echo x > $COTERIE_OUT/$1; [ $1 = a ] || [ $FIXED ] || exit 65"
+    command = "echo $1 ${OMP_NUM_THREADS-}; echo e >&2; echo x > $COTERIE_OUT/$1; [ $1 = a ] || [ $FIXED ] || exit 65"
     job = cluster.submit(command, args=["a", "b"], cpus=0.5)
     with pytest.raises(coterie.JobFailed, match="standard output:\n    b 1"):
         job.result()

@@ -50,7 +50,7 @@ def check(lab: Lab) -> None:
         await_cluster(hosts)
 
     for user, other in (("alice", "bob"), ("bob", "alice")):
-        leaf = f"touch $COTERIE_NODE; id -Gn; touch ../{other}/planted; cat /etc/coterie/*.key /var/lib/coterie/keys/*; true"
+        leaf = f"touch $COTERIE_NODE; id -Gn; touch ../{other}/planted || true; cat /etc/coterie/*.key /var/lib/coterie/keys/* || true"
         for host in (server, client):
             printed = client.run(as_user(user, f"{coterie} scatter --here --on kubernetes.io/hostname={host.name} --index 1 --leaf '{leaf}'"))
             expect(f"{user} has its groups on {host.name}, and sees no key", printed, f"{user} study")
