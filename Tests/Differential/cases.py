@@ -91,6 +91,10 @@ class Job:
     edit: str = ""
 
     @property
+    def is_strict(self):
+        return self.options.get("strict", True)
+
+    @property
     def can_print_more(self):
         """Whether the output stays determined if each shard prints a line first."""
         return self.has_exact_cuts and not (self.input and self.input.header) and "streamLeaf" not in self.options

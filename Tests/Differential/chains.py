@@ -54,7 +54,7 @@ class Report:
 
 def submit(client, leaf, options):
     """`options` are those of the table, in its terms."""
-    options = options | {"cache": True, "strict": True}
+    options = options | {"cache": True}
     client.used |= options.keys()
     if isinstance(client, Manifest):
         document = {"apiVersion": "coterie.internal/v1alpha1", "kind": "ScatterGather", "metadata": {"name": client.name}, "spec": options | {"leaf": leaf}}
@@ -106,6 +106,8 @@ class Chain:
         #: For each job of the first stage that exists, the tokens that may still be reused from it, by their rows.
         self.tokens = {}
         self.seen, self.names = set(), []
+        #: The previous release runs these commands under bash only on request.
+        self.asks_for_strict = False
 
     @contextlib.contextmanager
     def reporting(self):
@@ -156,7 +158,8 @@ class Chain:
         rows = self.rng.sample(self.rows, self.rng.randint(1, len(self.rows))) if refreshes else self.rows
         self.report.steps.append(f"{first}: refresh: {refreshes}, {rows}")
         own = self.client(CommandLine, first)
-        words = ["scatter", "--detach", "--name", first, "--strict", "--cache", "--args", "--leaf", FIRST.replace("SEED", str(self.report.seed))]
+        words = ["scatter", "--detach", "--name", first, "--cache", "--args", "--leaf", FIRST.replace("SEED", str(self.report.seed))]
+        words += ["--strict"] * self.asks_for_strict
         assert own.coterie(*words, *["--refresh"] * refreshes, stdin="".join(f"{row}\n" for row in rows).encode())[0] == 0, own.messages
         return first, rows
 
@@ -169,7 +172,7 @@ class Chain:
         if form == "each":
             options = {"each": [first], "after": [first]}
         client = self.client(self.kind, second)
-        submit(client, leaf, options | ({"refresh": True} if refreshes else {}))
+        submit(client, leaf, options | ({"refresh": True} if refreshes else {}) | ({"strict": True} if self.asks_for_strict else {}))
         self.report.used |= {(self.kind.table_name, option) for option in client.used}
 
         code, output = own.coterie("gather", "result", first, "--out", str(folder := own.new_folder()))
@@ -193,12 +196,12 @@ class Chain:
         count = self.rng.randint(8, 60_000 if self.is_short_of_room else 200)
         table = ("id,value,note\n" + "".join(f"{row},{self.rng.random()},{'x' * 20}\n" for row in range(count))).encode()
         own, middle = self.client(CommandLine, names[0]), self.client(self.kind, names[1])
-        words = ["scatter", "--detach", "--name", names[0], "--strict", "--intermediate", "--csv", "--shards", "4", "--leaf", commands[0]]
+        words = ["scatter", "--detach", "--name", names[0], "--intermediate", "--csv", "--shards", "4", "--leaf", commands[0]]
         assert own.coterie(*words, stdin=table)[0] == 0, own.messages
         submit(middle, commands[1], {"each": [names[0]], "intermediate": True})
         self.report.used |= {(self.kind.table_name, option) for option in middle.used}
         assert self.site.get(names[1])["options"]["intermediate"] == "true"
-        actual = own.coterie("scatter", "--name", names[2], "--strict", "--each", names[1], "--leaf", commands[2])
+        actual = own.coterie("scatter", "--name", names[2], "--each", names[1], "--leaf", commands[2])
         assert actual == (0, subprocess.check_output(" | ".join(commands), shell=True, input=table, timeout=60)), f"{names[2]} differs: {own.messages}"
 
     def judge_first(self, name, rows, output, files, refreshes):
@@ -239,6 +242,7 @@ def run(seed, site, runs=FORM_COUNT, is_short_of_room=False):
 def begin_before_upgrade(seed, site):
     """Returns a chain, and its source: the name and the rows of a job that has ended. Half of the sources reuse an earlier run."""
     chain, source = Chain(Report(seed), site), None
+    chain.asks_for_strict = True
     with chain.reporting():
         if chain.rng.random() < 0.5:
             chain.run(0, chain.forms()[0])
@@ -250,11 +254,13 @@ def begin_before_upgrade(seed, site):
 
 
 def end_after_upgrade(chain, source, site):
-    """Takes the stored source, and then one that mixes reused and new results. Any 30 seeds in a row pair each form with each client."""
-    chain.site = site
+    """Takes the stored source, and then one that may reuse none of its results. Any 30 seeds in a row pair each form with each client."""
+    chain.site, chain.asks_for_strict = site, False
     if not chain.report.problems:
         with chain.reporting():
             chain.consume(*source, list(FORMS)[chain.report.seed % FORM_COUNT])
+            # The old results were made under other rules.
+            chain.tokens = {name: {} for name in chain.tokens}
             chain.edit(1)
             chain.run(2, chain.forms()[0])
     chain.remove()

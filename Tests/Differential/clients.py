@@ -89,7 +89,7 @@ class Client:
     @staticmethod
     def decompresses(job):
         """Whether the manual says that this client decodes the job's input."""
-        return job.decompress or not has_plain_lines(job)
+        return job.is_strict or job.decompress or not has_plain_lines(job)
 
     @property
     def paths(self):
@@ -97,7 +97,7 @@ class Client:
 
     @property
     def words(self):
-        return [reference.argument(record, self.job.input).decode() for record in self.job.input.records]
+        return [word.decode() for word in reference.words(self.job)]
 
     @property
     def texts(self):
@@ -153,7 +153,7 @@ class CommandLine(Client):
 
     def collect(self, *words, stdin=b""):
         out, flags = self.new_folder(), ["--summary", self.project.parent / "summary"]
-        allows_out = self.job.returns_files if "strict" in self.job.options else "streamLeaf" not in self.job.options
+        allows_out = self.job.returns_files if self.job.is_strict else "streamLeaf" not in self.job.options
         flags += ["--out", out] * allows_out
         flags += [self.use("propagate")] if "propagate" in self.job.options else []
         self.use("summary", *["out"] * self.job.returns_files)
@@ -173,6 +173,8 @@ class CommandLine(Client):
             value = self.template_file() if name == "template" else local.get(name, value)
             if name == "input" and self.sometimes(0.5):
                 stdin = job.input.data
+            elif value is False:
+                words.append(self.use(name).replace("--", "--no-"))
             elif value is True:
                 words += [] if name in ("detach", "propagate") else [self.use(name)]
             else:
@@ -349,7 +351,7 @@ class Swift(Client):
             values = {name: value for name, value in values.items() if name != "decompress" or not is_file}
         conversions = {"workdir": lambda _: ".", "here": lambda _: ".", "files": lambda _: job.tree.named, "template": yaml, "cpus": lambda cores: round(cores * 1000)}
         for name, value in values.items():
-            value = conversions[name](value) if name in conversions else "true" if value is True else value
+            value = conversions[name](value) if name in conversions else json.dumps(value) if isinstance(value, bool) else value
             pairs += [f"{self.use(name)}={one}" for one in items(value)]
         self.drive("submit", *pairs)
 

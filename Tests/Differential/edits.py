@@ -48,9 +48,7 @@ def variable(rng, job):
 
 
 def leaf(rng, job):
-    # In a strict job, okExit excuses only the last command of a pipeline.
-    stays_last = "strict" in job.options and "okExit" in job.options
-    job.leaf = f"tr a-m A-M | ({job.leaf})" if stays_last else f"({job.leaf}) | tr a-m A-M"
+    job.leaf = f"({job.leaf}) | tr a-m A-M"
 
 
 def setup(rng, job):

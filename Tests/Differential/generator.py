@@ -1,6 +1,5 @@
 """Combines inputs, sharders, leaves, clients and faults. A seed determines all of it."""
 
-import os
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -35,10 +34,8 @@ ODDITIES = (
     "new columns", "undeclared compression", "truncated", "equal rows", "archive", "incomplete", "utf-16", "discarded file", "name clash",
     "memory", "deadline", "numbers in the cache", "stray line",
 )
-#: With these, a job may be strict.
-STRICT_ODDITIES = ("", "undeclared compression", "truncated", "equal rows", "archive", "incomplete", "utf-16", "discarded file", "name clash")
-#: The share of the small jobs that are strict.
-STRICT_SHARE = float(os.environ.get("COTERIE_STRICT_SHARE", "0.2"))
+#: How many jobs leave `strict` out, turn it off, and turn it on.
+RULES = {None: 75, False: 20, True: 5}
 
 
 @dataclass
@@ -75,9 +72,9 @@ def jobs(rng, plan):
     """The runs of a case. There are none if the draw does not suit the plan."""
     has_gates, is_wide = plan.fault in NODE_FAULTS, plan.shape.startswith("wide")
     if plan.fault in STAGED:
-        return [wide.staged(rng, plan.fault)]
+        return [with_rules(rng, wide.staged(rng, plan.fault))]
     if is_wide:
-        runs = [wide.job(rng, plan.shape == "widest", has_gates)]
+        runs = [with_rules(rng, wide.job(rng, plan.shape == "widest", has_gates))]
     else:
         runs = [small_job(rng, plan.oddity, plan.fault)]
     if plan.shape.endswith("sequence"):
@@ -97,7 +94,7 @@ def jobs(rng, plan):
 
 def small_job(rng, oddity, fault):
     if fault == "node killed in upload" or fault == "broken upload" and rng.random() < 0.35:
-        return large_job(rng)
+        return with_rules(rng, large_job(rng))
     kinds = {"lines": 24, "table": 24, "sequences": 7, "arguments": 7, "parameters": 6, "files": 5, "folders": 4, "rows": 7, "project": 11, "make": 6}
     kind = {
         "new columns": "table", "equal rows": "table", "incomplete": "sequences", "name clash": "files", "numbers in the cache": "lines",
@@ -116,20 +113,30 @@ def small_job(rng, oddity, fault):
         if result.can_print_more and not result.tree.entries and rng.random() < 0.1:
             settings.run_here(result)
         settings.add_checkpoint(rng, result)
-    if not result.options.get("streamLeaf") and oddity in STRICT_ODDITIES and rng.random() < STRICT_SHARE:
-        make_strict(rng, result, is_plain=not oddity and fault == "none")
-    result.leaf = "export LC_ALL=C; " + result.leaf
+    if with_rules(rng, result).can_print_more:
+        probe_rules(rng, result, is_plain=not oddity and fault == "none")
+    # A leaf of one program starts without a shell, unless it exports the variable itself.
+    if rng.random() < 0.5:
+        result.leaf = "export LC_ALL=C; " + result.leaf
+    else:
+        result.options["env"] = result.options.get("env", {}) | {"LC_ALL": "C"}
     return result
 
 
-def make_strict(rng, job, is_plain):
-    job.options["strict"] = True
-    # A serial run may end these with SIGPIPE or not, by chance.
-    job.leaf = job.leaf.replace("head -n 1", "sed -n 1p")
-    if job.can_print_more and "here" not in job.options and rng.random() < 0.6:
+def with_rules(rng, job):
+    if (strict := pick(rng, RULES)) is not None:
+        job.options["strict"] = strict
+    return job
+
+
+def probe_rules(rng, job, is_plain):
+    """Adds steps to the leaf whose effect depends on the job's rules, or must not."""
+    if job.is_strict and "here" not in job.options and rng.random() < 0.25:
         leaves.add_litter(rng, job)
-    if is_plain and job.has_exact_cuts and not {"retries", "hedge", "failFast"} & job.options.keys() and rng.random() < 0.3:
-        leaves.add_crash_in_pipe(rng, job)
+    if rng.random() < 0.4:
+        leaves.add_sound_steps(rng, job)
+    if is_plain and not {"retries", "hedge", "failFast"} & job.options.keys() and rng.random() < 0.5:
+        leaves.add_hidden_failure(rng, job)
 
 
 def large_job(rng):

@@ -117,7 +117,7 @@ class HTTP(Client):
                 return self.read()
         is_joined = "merge" in self.job.options or self.job.input and self.job.input.header
         if head["end"]["state"] not in ("succeeded", "partial"):
-            self.messages += [failure["error"] for failure in head["end"]["failures"]]
+            self.messages += [f"{failure['error']}\n{failure.get('stderr')}" for failure in head["end"]["failures"]]
             return Outcome("failed", None if is_joined else b"".join(outputs), files)
         if self.job.returns_files and not self.sometimes(0.5):
             self.use("out")

@@ -50,7 +50,7 @@ def ambiguity(job, fault, decompresses, reference):
         return Ambiguity("a leaf with the cache names its shard's number", "COTERIE_SHARD", REFUSAL)
     if job.has_absolute_paths and (names := {path.rpartition("/")[2] for path in job.value} & {path.rpartition("/")[2] for path in job.tree.named}):
         return Ambiguity("an input file and a shipped file have the same base name", "|".join(map(re.escape, names)), REFUSAL)
-    doubt = REFUSAL if "strict" in options else WARNING
+    doubt = REFUSAL if job.is_strict else WARNING
     # A strict job with undecoded input is refused before its leaf runs.
     if job.has_stray_line and not (doubt == REFUSAL and is_cut_as_text(job, decompresses)):
         return Ambiguity("the stream leaf prints a surplus line", "answers no request", REFUSAL, may_print=False)
@@ -63,15 +63,18 @@ def ambiguity(job, fault, decompresses, reference):
         return Ambiguity("the last record is incomplete", "last record", doubt)
     if may_refuse_header(job, reference) and has_apparent_header(reference.results):
         return Ambiguity("all results of a strict job begin with the same words", "may be a repeated header", REFUSAL)
-    if "strict" in options and job.returns_files and not reference.results and not reference.failures:
+    if job.is_strict and job.returns_files and not reference.results and not reference.failures:
         return Ambiguity("a strict job without shards returns no file", "no file", REFUSAL_OR_SUCCESS)
+    if reference.discarded and job.is_strict and job.sharder == "files" and not any(reference.results) and not reference.outcome.files:
+        return Ambiguity("the only product of the files is discarded", "COTERIE_OUT", REFUSAL)
     if reference.discarded:
         return Ambiguity("the leaf writes a file that is discarded", "|".join(map(re.escape, reference.discarded)), WARNING)
     if source and source.header and "outputHeader" not in options:
         results = [result for result in reference.results if result]
+        allows = REFUSAL_OR_SUCCESS if job.is_strict else SUCCESS
         if job.has_new_columns and results and (len(results) > 1 or not job.has_exact_cuts):
             header = b"".join(line + b"\n" for line in results[0].split(b"\n")[:job.result_header])
-            return Ambiguity("the results have a new header, and the job does not say so", "--output-header", SUCCESS, header)
+            return Ambiguity("the results have a new header, and the job does not say so", "--output-header", allows, header)
         if not job.result_header and can_begin_alike(job, results):
             return Ambiguity("all results begin with the same row of data", "--output-header", SUCCESS)
     return None
@@ -81,7 +84,7 @@ def may_refuse_header(job, reference):
     """Whether the job is strict, and its results can all begin with the same row of data."""
     has_unstated_header = job.input and job.input.header and "outputHeader" not in job.options
     results = [result for result in reference.results if result]
-    return "strict" in job.options and has_unstated_header and not job.result_header and can_begin_alike(job, results)
+    return job.is_strict and has_unstated_header and not job.result_header and can_begin_alike(job, results)
 
 
 def has_apparent_header(results):
@@ -165,7 +168,11 @@ def ordinary_verdict(reference, actual, is_unordered):
         return problem
     if not reference.failures:
         return "a warning in an ordinary case" if actual.messages else None
-    return None if actual.state == "succeeded" or names_cause(actual, failure_cause(reference)) else "failed without naming a shard's exit code"
+    if actual.state == "succeeded":
+        return None
+    if not names_cause(actual, failure_cause(reference)):
+        return "failed without naming a shard's exit code"
+    return next((f"failed without naming the remedy {remedy}" for remedy in reference.remedies if not names_cause(actual, remedy)), None)
 
 
 def refusal_verdict(reference, actual, ambiguous, is_unordered):
@@ -175,7 +182,8 @@ def refusal_verdict(reference, actual, ambiguous, is_unordered):
         return f"{actual.state} without saying that {ambiguous.reason}"
     if actual.output and not ambiguous.may_print:
         return "failed, but printed answers that belong to other shards"
-    return None if has_whole_results(actual.output or b"", reference, is_unordered) else "failed with output that is not whole results"
+    output = without_repeats(actual.output or b"", ambiguous.repeated_header)
+    return None if has_whole_results(output, reference, is_unordered) else "failed with output that is not whole results"
 
 
 def verdict(reference, actual, ambiguous, is_unordered=False):

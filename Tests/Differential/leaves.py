@@ -3,6 +3,7 @@
 import shlex
 
 import inputs
+import shell_steps
 
 #: These treat each line alone, so their output is the same wherever the input is cut.
 LINE_FILTERS = ["cat", "tr a-z A-Z", "sed 's/a/<&>/g'", "cut -b 2-9", "awk '{ print length($0) \":\" $0 }'", "awk 'length($0) % 2'"]
@@ -82,7 +83,7 @@ def for_parameters(rng, job):
     elif job.sharder == "rows":
         job.leaf = 'printf "<%s>" "$sample" "$note"; echo' + '; cat ${reads:+"$reads"} /dev/null; find . -type f' * ("fileColumns" in job.options)
     elif job.sharder == "files":
-        job.leaf = 'cksum < "$1"' if job.has_absolute_paths else rng.choice(['cksum "./$1"', 'cat < "$1"'])
+        job.leaf = 'cksum < "$1"' if job.has_absolute_paths else rng.choice(['cksum "./$1"', 'cat < "$1"', 'cksum "$1"'])
     elif job.sharder == "grid":
         job.leaf = "printf '<%s>' " + " ".join(f'"${name}"' for name in job.value) + "; echo"
     elif job.sharder == "args":
@@ -140,11 +141,21 @@ def add_litter(rng, job):
         job.leaf = f'echo "$LEFT" $(cat state/*); rm {rng.choice(["state/count", "-r state"])}; {job.leaf}'
 
 
-def add_crash_in_pipe(rng, job):
-    """An early stage of a pipeline fails in some shards."""
-    crash = rng.choice(["sh -c 'echo partial; exit 3'", "sh -c 'kill -SEGV $$'", "no-such-program"])
+def add_sound_steps(rng, job):
+    """Steps in which something ends with another code than 0, and nothing has failed."""
+    steps = rng.sample(shell_steps.SOUND + shell_steps.SOUND_IN_BASH * job.is_strict, rng.randint(1, 3))
+    job.leaf = "; ".join([*steps, job.leaf])
+    if "merge" in job.options and rng.random() < 0.5:
+        job.options["merge"] = f"{steps[0]}; {job.options['merge']}"
+    if "setup" in job.options and rng.random() < 0.5:
+        job.options["setup"] = f"{{ {steps[0]}; :; }} > /dev/null; {job.options['setup']}"
+
+
+def add_hidden_failure(rng, job):
+    """Some shards have a failure that only a strict job notices."""
+    failure = rng.choice([one for one in shell_steps.FAILURES if job.is_strict or one.suits_lenient_job])
     job.options["retries"] = 0
-    job.leaf = f"if [ $((COTERIE_SHARD % 3)) = {rng.randrange(3)} ]; then {crash} | cat; fi; {job.leaf}"
+    job.leaf = f"if [ $((COTERIE_SHARD % 3)) = {rng.choice([0, 0, 1, 2])} ]; then {failure.text}; fi; {job.leaf}"
 
 
 def for_stream(rng, job):
@@ -153,8 +164,6 @@ def for_stream(rng, job):
     if rng.random() < 0.5:
         job.leaf = rng.choice(["sed -u 's/ / > /'", "echo Loading; sed -u -e 's/ / > /' -e '2~3i a stray line'"])
         job.options["tagged"] = True
-    if rng.random() < 0.4:
-        job.options["strict"] = True
 
 
 def add_stray_line(rng, job):

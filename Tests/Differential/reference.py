@@ -1,4 +1,7 @@
-"""Runs a job's commands one after another. It shares no code with Coterie, and asks git which files a project has."""
+"""Runs a job's commands one after another. It shares no code with Coterie, and asks git which files a project has.
+
+A strict job's lines run under plain bash, and end where shell_steps.py says that they fail.
+"""
 
 import hashlib
 import io
@@ -10,6 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from cases import Outcome
+from shell_steps import FAILURES
 
 
 @dataclass
@@ -19,6 +23,8 @@ class Reference:
     results: list[bytes] = field(default_factory=list)
     #: The exit code of each shard that failed for good; the negative number of a signal.
     failures: list[int] = field(default_factory=list)
+    #: Regular expressions for the remedies that the messages about these failures must name.
+    remedies: set[str] = field(default_factory=set)
     #: For each shard that succeeded, all that the manual says its cached result depends on: digests of the job's part, and of its own.
     keys: list[tuple[bytes, bytes]] = field(default_factory=list)
     #: Files that leaves have written in their working directory.
@@ -81,8 +87,12 @@ def copy(paths, source, target):
         shutil.copy2(source / path, target / path, follow_symlinks=False)
 
 
-def argument(record, source):
-    return record.removesuffix(b"\0") if source.format == "nul" else record.removesuffix(b"\n").removesuffix(b"\r")
+def words(job):
+    """The arguments of a job with `args`. A strict one skips blank lines."""
+    if job.input.format == "nul":
+        return [record.removesuffix(b"\0") for record in job.input.records]
+    lines = [record.removesuffix(b"\n").removesuffix(b"\r") for record in job.input.records]
+    return [line for line in lines if line or not job.is_strict]
 
 
 def combinations(axes):
@@ -102,7 +112,7 @@ def shards(job, project):
         paths = [project / path if job.has_absolute_paths else path.rstrip("/") for path in job.value]
         return [(b"", [path], variables) for path in paths for variables in combinations(job.grid)]
     if job.sharder == "args":
-        return [(b"", [argument(record, source)], {}) for record in source.records]
+        return [(b"", [word], {}) for word in words(job)]
     if job.wants_raw_input:
         return [(source.data, [], {})]
     size = job.value if job.sharder == "lines" else len(source.records) or 1
@@ -137,8 +147,8 @@ def digest(*values):
 
 
 def cache_keys(job, parts, project, shipped):
-    options = [job.options.get(name) for name in ("setup", "shell", "strict", "tagged", "okExit", "env", "cpus", "gpus", "on", "template", "checkpoint")]
-    context = digest(job.has_second_credential, job.leaf, options, described(shipped, project))
+    options = [job.options.get(name) for name in ("setup", "shell", "tagged", "okExit", "env", "cpus", "gpus", "on", "template", "checkpoint")]
+    context = digest(job.has_second_credential, job.is_strict, job.leaf, options, described(shipped, project))
     for number, (stdin, arguments, variables) in enumerate(parts):
         files = described(own_files(job, arguments, variables, project), project)
         place = (number, len(parts)) if job.sharder == "index" else None
@@ -166,39 +176,49 @@ def exit_code(job, reference):
     return 7 if reference.results else 1
 
 
+def ending_at_failures(line, report):
+    """The line with an exit in place of each known failure. Before it exits, it writes the failure's index into the file `report`."""
+    for index, failure in enumerate(FAILURES):
+        line = line.replace(failure.text, f"echo {index} > {report}; exit")
+    return line
+
+
 def run(job, project, scratch, environment):
     options, numbers = job.options, itertools.count()
     containers = options.get("template", {}).get("spec", {}).get("containers", [])
-    is_strict = "strict" in options
-    shell = [options.get("shell", "bash"), "-euo", "pipefail"] if is_strict else [options.get("shell", "sh")]
+    shell = options.get("shell", "bash" if job.is_strict else "sh")
     environment = environment | {one["name"]: one["value"] for leaf in containers for one in leaf["env"]} | options.get("env", {})
     shipped = paths_below(project) if "here" in options else shipped_paths(job.tree, project, environment)
     prepared = scratch / "prepared"
     copy(shipped, project, prepared)
     if "setup" in options:
         setup = f"{options['setup']}\nenv -0 > {scratch}/variables"
-        subprocess.run([*shell, "-c", setup], cwd=prepared, env=environment, check=True, timeout=60)
-    entries = (scratch / "variables").read_bytes().split(b"\0")[:-1] if is_strict and "setup" in options else []
+        subprocess.run([shell, "-c", setup], cwd=prepared, env=environment, check=True, timeout=60)
+    entries = (scratch / "variables").read_bytes().split(b"\0")[:-1] if job.is_strict and "setup" in options else []
     exported = {name: value for name, _, value in (os.fsdecode(entry).partition("=") for entry in entries) if name != "PWD"}
     reference, files = Reference(Outcome("failed"), has_exact_cuts=job.has_exact_cuts, header_lines=job.result_header), {}
 
     def execute(command, stdin, arguments, variables, origin, paths):
         """Returns the output, or the exit code of a failure."""
-        work, out = (scratch / f"{name}{next(numbers)}" for name in ("work", "out"))
+        work, out, report = (scratch / f"{name}{next(numbers)}" for name in ("work", "out", "report"))
         out.mkdir()
         copy(paths, origin, work)
         if command == job.leaf and not job.has_absolute_paths:
             copy(own_files(job, arguments, variables, project), project, work)
         before = stamps(work)
         own = exported if command == job.leaf else {}
-        if is_strict:
+        if job.is_strict:
+            command = ending_at_failures(command, report)
             for name in ("HOME", "TMPDIR"):
                 (place := scratch / f"{name}{next(numbers)}").mkdir()
                 own = own | {name: str(place)}
         done = subprocess.run(
-            [*shell, "-c", command, shell[0], *arguments], input=stdin, capture_output=True, cwd=work, timeout=120,
+            [shell, "-c", command, options.get("shell", "sh"), *arguments], input=stdin, capture_output=True, cwd=work, timeout=120,
             env=environment | own | variables | {"COTERIE_OUT": str(out)},
         )
+        if report.exists():
+            reference.remedies.add((failure := FAILURES[int(report.read_text())]).remedy)
+            return failure.code
         if done.returncode not in [0, *options.get("okExit", [])]:
             return done.returncode
         files.update(files_below(out))

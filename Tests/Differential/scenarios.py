@@ -22,6 +22,7 @@ from cluster import ACCOUNT, ACCOUNT_KEY, SHARED, STREAM_PORTS, Refusal
 from http_client import HTTP, InlineHTTP
 from option_table import BY_NAME, DEFAULT_SHARDERS, Client, offers
 from settings import TEMPLATE
+from shell_steps import FAILURES, SOUND, SOUND_IN_BASH
 
 CLIENTS = [CommandLine, Manifest, HTTP, InlineHTTP, Swift, Python]
 SCENARIO_SECONDS = 600
@@ -54,12 +55,13 @@ SCENARIOS = {
         },
     ),
     "fail-fast": Job("echo $COTERIE_SHARD; [ $COTERIE_SHARD = 0 ] || exit 65", "index", 2, options={"failFast": True, "parallel": 1}),
-    "checkpoint": Job("cat state 2>&-; echo $COTERIE_SHARD | tee new; mv new state", "index", 3, options={"checkpoint": "state", "parallel": 1}),
+    "checkpoint": Job("cat state 2>&- || true; echo $COTERIE_SHARD | tee new; mv new state", "index", 3, options={"checkpoint": "state", "parallel": 1}),
     "stream": Job("[[ 1 ]] && cat", "bytes", 2, LINES, options={"streamLeaf": True, "frames": True, "unordered": True, "shell": "/bin/bash"}),
     "tagged": Job("echo Loading; sed -u 's/ / > /'", "lines", 2, LINES, options={"streamLeaf": True, "tagged": True}),
+    "no-strict": Job("false | cat; echo $(false) $NEVER_SET; false; echo end", "index", 1, options={"strict": False}),
     "strict": Job(
-        'echo "$MADE" $(cat made); echo more >> made; [[ $COTERIE_SHARD != 2 ]] || false | cat; rm made', "index", 3,
-        options={"strict": True, "setup": "export MADE=yes; echo once > made; chmod 644 made", "parallel": 1, "retries": 0},
+        'echo "$MADE" $(cat made); echo more >> made; [[ $COTERIE_SHARD != 2 ]] || { ' + FAILURES[0].text + "; }; rm made", "index", 3,
+        options={"setup": "export MADE=yes; echo once > made; chmod 644 made", "parallel": 1, "retries": 0},
     ),
     "table": Job(
         "sed 1s/^/new/", "shards", 2, records("csv", '1,"x\ny"\n', "2,z\n", header=["id,note\n"], delimiter=","), result_header=1,
@@ -93,6 +95,11 @@ SCENARIOS = {
         tree=Tree([Entry("in/a 1.fq", b"a\n"), Entry("in/b.fq", b"b\n"), Entry("more/x", b"x\n"), Entry("unused")]),
     ),
     "cache": Job('read -r name; echo "$name" | tee "$COTERIE_OUT/$name"', "lines", 1, LINES, options={"cache": True}),
+    "sound-steps": Job("; ".join(SOUND + SOUND_IN_BASH), "index", 1),
+    "hidden-failures": Job(
+        "case $COTERIE_SHARD in " + "".join(f"{number}) {failure.text};; " for number, failure in enumerate(FAILURES)) + "esac; echo $COTERIE_SHARD",
+        "index", len(FAILURES) + 1, options={"retries": 0, "parallel": 1},
+    ),
     "no-sharder": Job("cat", "auto", None, LINES),
     "detach": Job("echo 1", "index", 1, options={"detach": True}),
     "propagate": Job("exit 65", "index", 1, options={"propagate": True}),
