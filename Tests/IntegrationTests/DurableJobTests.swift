@@ -82,7 +82,7 @@ extension Integration {
                         && kept.count == 3)
 
                 let noisy = try await cluster.ok([
-                    "scatter", "--name", "e", "--index", "2", "--leaf", "echo a >&2; nosuchtool | sort",
+                    "scatter", "--no-strict", "--name", "e", "--index", "2", "--leaf", "echo a >&2; nosuchtool | sort",
                 ])
                 #expect(
                     noisy.errorLines.prefix(4).map { $0.prefix(15) } == [0, 0, 1, 1].map { "[shard \($0) on n0]" },

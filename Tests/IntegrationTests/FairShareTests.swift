@@ -26,9 +26,9 @@ extension Integration {
 
         @Test func aSmallJobLeavesANodeThatCannotRunIt() async throws {
             try await withCluster(3) { cluster in
-                // The first node that gets the shard is the unfit one.
+                // The first node that gets the shard is the unfit one. A strict job would remove its mark.
                 let leaf = #"[ $COTERIE_ATTEMPT = 1 ] && touch /tmp/unfit; [ -e /tmp/unfit ] && exit 75; echo "$1""#
-                let outcome = try await cluster.ok(["scatter", "--args", "--leaf", leaf], input: "a\n")
+                let outcome = try await cluster.ok(["scatter", "--no-strict", "--args", "--leaf", leaf], input: "a\n")
                 #expect(outcome.stdout == "a\n")
             }
         }

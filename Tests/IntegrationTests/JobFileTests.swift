@@ -122,33 +122,33 @@ extension Integration {
                     fails 0 --index 1 --leaf "\#(wrapper) sh -c '$held' >\$COTERIE_OUT/f & sleep 0.2" --out out
                     grep -c 'left running were killed' said
                     first="\#(wrapper) flock /tmp/lock sh -c 'touch /tmp/began; $held' & wait"
-                    fails 0 --index 1 --parallel 1 --shard-timeout 3s --retries 10 \
+                    fails 0 --no-strict --index 1 --parallel 1 --shard-timeout 3s --retries 10 \
                         --leaf "if [ -e /tmp/began ]; then flock /tmp/lock echo alone; else $first; fi"
                     """#, prints: "1\nalone\n")
             }
         }
 
-        @Test func aDaemonServesLaterShards() async throws {
+        @Test func withoutStrictADaemonServesLaterShards() async throws {
             try await withCluster(1) { cluster in
                 try await check(
                     cluster,
                     #"""
                     start='setsid sh -c "echo \$\$ >/tmp/pid; exec sleep 600" >/dev/null 2>&1 & until [ -s /tmp/pid ]; do sleep 0.01; done'
-                    fails 0 --index 2 --parallel 1 --retries 0 \
+                    fails 0 --no-strict --index 2 --parallel 1 --retries 0 \
                         --leaf "if [ -e /tmp/pid ]; then kill \$(cat /tmp/pid) && echo served; else $start; fi"
                     ! grep killed said
                     """#, prints: "served\n")
             }
         }
 
-        @Test(.enabled(if: geteuid() == 0, "memory limits need root"))
-        func aKillByTheMemoryLimitFailsTheAttempt() async throws {
+        @Test(.enabled(if: geteuid() == 0, "memory limits need root"), arguments: ["--strict", "--no-strict"])
+        func aKillByTheMemoryLimitFailsTheAttempt(rules: String) async throws {
             try await withCluster(1) { cluster in
                 try await check(
                     cluster,
                     #"""
-                    hog='head -c 400000000 /dev/zero | tail | wc -c'; limits='--memory 40MiB --retries 0 --parallel 1'
-                    fails 7 $limits --index 2 --leaf "if [ \$COTERIE_SHARD = 0 ]; then $hog; else false | echo fine; fi"
+                    hog='head -c 400000000 /dev/zero | tail | wc -c'; limits='\#(rules) --memory 40MiB --retries 0 --parallel 1'
+                    fails 7 $limits --index 2 --leaf "if [ \$COTERIE_SHARD = 0 ]; then $hog; else false | echo fine || true; fi"
                     grep -c 'shard 0 on n0: out of memory.*raise --memory' said; grep -q 'gather retry [^ ]* --memory 80MiB$' said
                     fails 1 $limits --index 1 --setup "$hog" --leaf true; grep -c 'the setup ran out of memory; raise --memory' said
                     seq 3 | fails 7 $limits --stream-leaf --leaf "while read n; do if [ \$n = 2 ]; then $hog; else echo \$n; fi; done"

@@ -112,7 +112,7 @@ extension Integration {
                     for more in '' --stream-leaf '--setup true'; do
                         coterie scatter --index 1 --retries 0 --shell 'bash -e' --leaf cat $more 2>&1 | grep -c 'no shell "bash -e"'
                     done
-                    coterie scatter --index 1 --leaf '[[ 1 ]] || true' 2>&1 | grep -c 'add --shell bash'
+                    coterie scatter --no-strict --index 1 --leaf '[[ 1 ]] || true' 2>&1 | grep -c 'add --shell bash'
                     """#, prints: "bash $'a\\377'\nown: text\n1\n1\n1\n1\n")
             }
         }

@@ -62,7 +62,8 @@ def test_a_runner_gets_only_the_folders_that_the_owner_names(programs):
         assert desk.run(runner + job(LOOK, "--merge " + shlex.quote("cat; " + LOOK))) == NOTHING * 2
         assert desk.run(runner + job("echo $(ls /var/tmp/.. /etc/passwd) | grep -c passwd; id -un; echo x | awk 1")) == "1\nada\nx\n"
         desk.run(runner + job("cat /home/ada/study/data"), code=1, says=[ADVICE])
-        desk.run(runner + job("cat /home/ada/study/data | wc -c"), says=[ADVICE])
+        desk.run(runner + job("cat /home/ada/study/data | wc -c"), code=1, says=[ADVICE])
+        desk.run(runner + job("cat /home/ada/study/data | wc -c", "--no-strict"), says=[ADVICE])
         desk.run(runner + job("/home/ada/bin/tool"), code=1, says=[ADVICE])
         desk.run(python(CALL), code=1, says=[ADVICE])
         for directory in ("~", "/tmp", "~/study"):

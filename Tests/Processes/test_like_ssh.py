@@ -124,10 +124,10 @@ def test_a_job_sees_what_ssh_sees(programs):
         assert "Your jobs run as under ssh, without a sandbox.\n" in desk.run(AGAIN + " --like-ssh")
         expected = desk.run(f"ssh lab1 {shlex.quote('set -e' + PROBES)}")
         assert expected.startswith("09\n3 1\nstaged\n") and expected.endswith("(lab)\n0\n0027\n512\n16384\nfine\n")
-        for flags in ("--shell bash", "--strict", "--strict --cache-setup --setup true", "--strict --here", "--strict --file own"):
+        for flags in ("--no-strict --shell bash", "", "--cache-setup --setup true", "--here", "--file own"):
             assert desk.run(job(PROBES, flags)) == expected, flags
         assert desk.run(job("true", f"--strict --merge {shlex.quote(PROBES)}")) == expected
-        desk.run(job("module list; true"), says=["--shell bash"])
+        desk.run(job("module list; true", "--no-strict"), says=["--shell bash"])
         assert host.run(f"grep -rlD skip hunter2-secret {DATA} .local | sort") == f"{DATA}/environment\n{DATA}/ssh-login.json\n"
 
         login, own = variables(desk.run("ssh lab1 env -0")), variables(desk.run(job("env -0", "--shell bash")))
@@ -253,7 +253,7 @@ def test_only_the_jobs_own_files_and_processes_go(programs):
 
         desk.run("mkdir project; echo sent >project/file")
         shard = f'cat file; ls -A "$TMPDIR"; echo more >>file; touch "$TMPDIR/left"; for place in {places}; do echo kept >$place/shard; done'
-        for flags, end in (("--strict", ""), ("--strict", "; rm -r $TMPDIR"), ("--name " + "n" * 63, "; rm -r $TMPDIR")):
+        for flags, end in (("--strict", ""), ("--strict", "; rm -r $TMPDIR"), ("--no-strict --name " + "n" * 63, "; rm -r $TMPDIR")):
             assert desk.run(f"coterie scatter {flags} --parallel 2 --index 6 --workdir project --leaf {shlex.quote(shard + end)}") == "sent\n" * 6
         setup = "--cache-setup --setup 'pwd >place'"
         desk.run(f"for _ in 1 2; do coterie scatter {setup} --parallel 2 --index 4 --leaf 'pwd | cmp - place' || exit; done")
@@ -303,7 +303,7 @@ def test_what_a_shard_mounts_or_links_is_not_cleaned(new_cluster):
             assert [path.name for path in (cluster.directory / "store").iterdir()] == ["kept"], line
 
 
-@pytest.mark.parametrize("inputs", [("--files", "data/a"), ("--strict", "--files", "data/a"), ("--files", "data/folder")])
+@pytest.mark.parametrize("inputs", [("--no-strict", "--files", "data/a"), ("--files", "data/a"), ("--no-strict", "--files", "data/folder")])
 def test_an_input_is_not_removed_from_a_directory_that_has_replaced_its_own(new_cluster, inputs):
     with new_cluster(1, tmpfs="200m") as cluster:
         like_ssh.turn_on(cluster)

@@ -57,9 +57,9 @@ def errors(node):
 
 @pytest.mark.parametrize(("hog", "flags"), [
     (f"({HOG})", []),
-    (f"{HOG} | wc -c", []),
-    (f"{HOG} 2>&- | wc -c", ["--shell=bash"]),
-    (f"{HOG} | false", ["--strict"]),
+    (f"{HOG} | wc -c", ["--no-strict"]),
+    (f"{HOG} 2>&- | wc -c", ["--no-strict", "--shell=bash"]),
+    (f"{HOG} | false", []),
 ], ids=["alone", "sh pipe", "silent bash pipe", "strict pipe"])
 def test_only_the_shard_that_outgrows_the_cgroup_fails(node, hog, flags):
     leaf = f"""touch $DIRECTORY/began$COTERIE_SHARD
@@ -100,9 +100,10 @@ def test_a_result_outlasts_the_kill_of_another_program_but_is_not_reused(node, f
     assert again.stdout == "result\n" and DOUBT not in again.stderr and ran(node.client, "again") == 1
 
 
-def test_a_stream_leaf_with_a_killed_stage_gives_no_answer(node):
+@pytest.mark.parametrize("rules", ["--strict", "--no-strict"])
+def test_a_stream_leaf_with_a_killed_stage_gives_no_answer(node, rules):
     leaf = f"while read n; do if [ $n = 2 ]; then {HOG} 2>&- | wc -c; else echo $n; fi; done"
-    done = scatter(node, leaf, "--stream-leaf", "--shell=bash", "--parallel=1", stdin="1\n2\n3\n")
+    done = scatter(node, leaf, rules, "--stream-leaf", "--shell=bash", "--parallel=1", stdin="1\n2\n3\n")
     assert (done.stdout, errors(node)) == ("1\n3\n", ["", "out of memory", ""]), done.stderr
 
 

@@ -170,10 +170,12 @@ def test_failed_shards_of_a_partial_job_are_named_once(cluster: coterie.Cluster,
 
 
 @pytest.mark.parametrize("shell", ["sh", "bash"])
-def test_a_missing_program_in_a_pipeline_is_a_warning(cluster: coterie.Cluster, shell: str) -> None:
+def test_a_missing_program_in_a_pipeline_is_a_failure_or_a_warning(cluster: coterie.Cluster, shell: str) -> None:
+    with pytest.raises(coterie.JobFailed, match="exit code 127"):
+        cluster.submit("nosuchtool | wc -l").result(TIMEOUT)
     with pytest.warns(coterie.JobWarning, match="shard 0 succeeded, but its shell did not find a program"):
-        assert cluster.submit("nosuchtool | wc -l", shell=shell).result(TIMEOUT) == "0\n"
-    assert cluster.submit("echo 'key: not found' >&2", shell=shell).result(TIMEOUT) == ""
+        assert cluster.submit("nosuchtool | wc -l", shell=shell, strict=False).result(TIMEOUT) == "0\n"
+    assert cluster.submit("echo 'key: not found' >&2", shell=shell, strict=False).result(TIMEOUT) == ""
 
 
 def test_a_space_in_a_query(cluster: coterie.Cluster) -> None:
