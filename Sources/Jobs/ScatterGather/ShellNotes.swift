@@ -1,5 +1,5 @@
-// Files that the shell of a job with `--strict` writes for Coterie: the exit codes of a failed pipeline, and the
-// variables that a setup command has exported. A trap records the exit codes. It is installed by a script (the
+// Files that the shell of a job with `--strict` writes for Coterie: the exit codes of a failed pipeline.
+// A trap records the exit codes. It is installed by a script (the
 // *prologue*) that bash reads through `BASH_ENV`, so the user's command keeps its text and its line numbers.
 import EventLoop
 import Glibc
@@ -8,9 +8,6 @@ import PatternKit
 import Transport
 
 struct ShellNotes {
-    /// Variables that do not count as exported by a setup, because the shell or Coterie sets them for each command.
-    private static let ownVariables: Set<String> = ["PWD", "OLDPWD", "SHLVL", "_", "BASH_ENV", ProcessTree.variable]
-    private static let byteLimit: Int = 4 << 20
     private static let brokenPipe: Int32 = 128 + SIGPIPE
 
     private let directory: String
@@ -70,43 +67,5 @@ struct ShellNotes {
         let text: String =
             "stage \(stage + 1) of \(codes.count) of the pipeline in line \(line) ended with exit code \(codes[stage])"
         return codes[stage] == ShellNotes.brokenPipe ? "\(text); \(hint)" : text
-    }
-
-    // MARK: - The variables of a setup
-
-    /// Wraps the setup command so that it saves its environment at its start and at its end. The trap covers a setup
-    /// that ends with `exit`.
-    func recordingVariables(of setup: String) -> String {
-        func record(_ name: String) -> String { "/bin/cat /proc/self/environ >|\(shellQuoted(directory + "/" + name))" }
-        return "\(record("before")); trap \(shellQuoted(record("after"))) EXIT; \(setup)\n\n"
-            + "set -- $?; \(record("after")); exit $1"
-    }
-
-    /// The variables that the setup has set or changed. A variable that it has unset has the value nil.
-    func exportedVariables() throws(CoterieError) -> [String: String?] {
-        guard let before = variables(in: "before"), let after = variables(in: "after") else {
-            throw CoterieError(
-                .badInput, "the variables of the setup cannot be read",
-                hint: "do not end it with exec, and do not let it remove \(directory)")
-        }
-        var changes: [String: String?] = [:]
-        for name in Set(before.keys).union(after.keys).subtracting(ShellNotes.ownVariables)
-        where before[name] != after[name] {
-            changes.updateValue(after[name], forKey: name)
-        }
-        return changes
-    }
-
-    private func variables(in name: String) -> [String: String]? {
-        let path: String = directory + "/" + name
-        defer { unlink(path) }
-        guard let bytes = try? readFile(path, limit: ShellNotes.byteLimit) else { return nil }
-        var variables: [String: String] = [:]
-        for entry in bytes.split(separator: 0) {
-            let name: ArraySlice<UInt8> = entry.prefix { $0 != UInt8(ascii: "=") }
-            variables[String(decoding: name, as: UTF8.self)] = String(
-                decoding: entry.dropFirst(name.count + 1), as: UTF8.self)
-        }
-        return variables
     }
 }

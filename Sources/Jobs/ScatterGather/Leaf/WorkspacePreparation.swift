@@ -130,21 +130,25 @@ struct WorkspacePreparation {
         // Hide the job's id from a cached setup, because other jobs may reuse its result.
         if job.spec.cacheSetup { variables["COTERIE_JOB"] = nil }
         let shell = Shell(of: job.spec, notesIn: workspace.notes)
-        let command: String = shell.notes?.recordingVariables(of: job.spec.setup ?? "") ?? job.spec.setup ?? ""
-        let process = try CommandProcess(
-            loop: handle.loop, shell.words(for: command), of: shell, in: workspace.directory,
-            variables: job.spec.withholding(variables), input: .null, scratch: options.scratch)
-        let hasEnded = LoopCondition()
-        process.onEnd = { _ in hasEnded.signal() }
-        while process.end == nil {
-            if (try? handle.checkOpen()) == nil { process.kill() }
-            await hasEnded.wait(atMost: .milliseconds(200), on: handle.loop)
+        variables = job.spec.withholding(variables)
+        let given: [String: String] = CommandProcess.inherited.merging(variables) { $1 }
+        var recorder: SetupVariables? = workspace.notes.map(SetupVariables.init)
+        // `--shell` may name any program that takes `-c`, such as Python, which would refuse the recorder's text.
+        if let trial = recorder, let name = job.spec.shell, !SetupVariables.isKnownShell(name) {
+            _ = try await run(trial.recording(":"), under: shell, in: workspace, variables: variables)
+            if trial.takeChanges(from: given) == nil { recorder = nil }
         }
-        guard let end = process.end else { return nil }
+        let setup: String = job.spec.setup ?? ""
+        let command: String = recorder?.recording(setup) ?? setup
+        guard let end = try await run(command, under: shell, in: workspace, variables: variables) else { return nil }
         guard end.outcome != .exited(0) else {
             let said = String(ending: end.standardError, limit: WorkspacePreparation.loggedErrorBytes)
             for line in said.split(separator: "\n") { report("setup: \(line)") }
-            workspace.exported = try shell.notes?.exportedVariables() ?? [:]
+            let changes: [String: String?]? = recorder?.takeChanges(from: given)
+            if job.spec.strict, changes == nil {
+                report("leaf: the setup's shell has not told its variables, so shards get only those of --env")
+            }
+            workspace.exported = changes ?? [:]
             return nil
         }
         // Some programs, such as Debian's `python3 -m venv`, explain a failure on standard output.
@@ -153,6 +157,21 @@ struct WorkspacePreparation {
         return .setupFailed(
             "the setup \(end.failure)\(remedy)", standardError: String(ending: end.standardError, limit: limit),
             output: String(ending: end.output.last(limit), limit: limit))
+    }
+
+    private func run(_ command: String, under shell: Shell, in workspace: Workspace, variables: [String: String])
+        async throws(CoterieError) -> CommandProcess.End?
+    {
+        let process = try CommandProcess(
+            loop: handle.loop, shell.words(for: command), of: shell, in: workspace.directory, variables: variables,
+            input: .null, scratch: options.scratch)
+        let hasEnded = LoopCondition()
+        process.onEnd = { _ in hasEnded.signal() }
+        while process.end == nil {
+            if (try? handle.checkOpen()) == nil { process.kill() }
+            await hasEnded.wait(atMost: .milliseconds(200), on: handle.loop)
+        }
+        return process.end
     }
 
     private func keepChanges(of workspace: Workspace) async throws(CoterieError) -> Outcome {
