@@ -142,6 +142,12 @@ extension NodeCore {
         if case .gather(let id) = state.scheduling.pod(named: name)?.owner { state.scatter[id] } else { nil }
     }
 
+    /// Whether commands in the pod are strict unless they say otherwise.
+    public func isStrictByDefault(pod name: String) -> Bool {
+        if let job = scatterJob(ofPod: name) { return job.createdAtLevel >= FeatureLevel.strictByDefault }
+        return state.scheduling.pod(named: name)?.isStrictByDefault ?? true
+    }
+
     package var gatherTotals: JobTotals {
         state.scheduling.gathers.reduce(into: state.scatter.totals) { $0.add($1.state, $1.progress) }
     }

@@ -10,6 +10,9 @@ extension ContainerSpec {
     public static let plainDirectoryVariable: String = "COTERIE_PLAIN_DIRECTORY"
     /// The environment variable that is set in a root or leaf whose memory cgroup holds only its own container.
     public static let ownCgroupVariable: String = "COTERIE_OWN_CGROUP"
+    /// The environment variable that is set in a pod from before ``FeatureLevel/strictByDefault``. It makes `--no-strict`
+    /// the default of Coterie's commands and clients there.
+    public static let lenientVariable: String = "COTERIE_LENIENT"
     /// The environment variable that tells a root or leaf the niceness of its commands.
     public static let nicenessVariable: String = "COTERIE_COMMAND_NICENESS"
     /// The same for their soft resource limits, in a plain job.

@@ -28,7 +28,7 @@ extension ClusterAPI {
     {
         let spec: ScatterGatherSpec = request.spec
         let template: String? = Expansion.jobPods(spec, template: request.template).leaf.templateChecksum
-        if handle.job.spec != spec.stored { return "other commands or options" }
+        if !handle.job.has(spec) { return "other commands or options" }
         if document["templateChecksum"]?.stringValue != template { return "another template" }
         // Another apply of the same file may still be uploading the job's input, so wait for it.
         let deadline: MonotonicTime = loop.now + .seconds(20)

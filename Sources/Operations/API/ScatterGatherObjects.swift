@@ -16,6 +16,8 @@ extension ClusterAPI {
         async throws(CoterieError) -> ApplyResponse.Outcome
     {
         func warn(_ text: String) { onWarning("ScatterGather \(spec.name): \(text)") }
+        var spec: ScatterGatherSpec = spec
+        let aboutRules: String? = spec.hasExplicitStrict ? nil : try await scatterSupport().chooseRules(for: &spec)
         spec.commandWarnings.forEach(warn)
         if spec.input == nil, !spec.takesInputFromJob, Sharder.readsInput(spec.sharder) {
             onWarning(
@@ -35,6 +37,7 @@ extension ClusterAPI {
             return .unchanged
         }
         defer { job.handle.close() }
+        aboutRules.map(warn)
         var blocker: CoterieError?
         job.handle.onBlocker = {
             blocker = job.handle.blocker

@@ -99,6 +99,8 @@ package struct ScatterSupport {
     package var slots: Int
     /// `cpu` is true if no node can enforce CPU limits, and `memory` likewise. Such limits only count as reservations.
     var unenforced: (cpu: Bool, memory: Bool)
+    /// Whether the cluster has ``FeatureLevel/strictByDefault``.
+    var isStrictByDefault: Bool
 
     /// The warning for limits that no node can enforce, if any. A strict job gets no warning, because the nodes refuse
     /// such a job instead.
@@ -119,7 +121,8 @@ extension ClusterAPI {
         let version = try await client.query(.version)
         return ScatterSupport(
             slots: Int(clamping: version["scatterSlots"]?.intValue ?? 0),
-            unenforced: (version["unenforced"]?["cpu"] == true, version["unenforced"]?["memory"] == true))
+            unenforced: (version["unenforced"]?["cpu"] == true, version["unenforced"]?["memory"] == true),
+            isStrictByDefault: version["usableFeatureLevel"]?.intValue ?? 0 >= FeatureLevel.strictByDefault)
     }
 
     func handle(_ id: String, dialsAtOnce: Bool = false) -> JobHandle {

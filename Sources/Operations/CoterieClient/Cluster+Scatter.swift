@@ -107,10 +107,11 @@ extension Cluster {
         let operations = operations
         let warnings: [String] = try await operations.run(in: scope) { api in
             defer { scope.close() }
-            var warnings: [String] = []
-            var request = try await api.request(for: spec, template: template, in: api.scatterSupport()) {
-                warnings.append($0)
-            }
+            let support: ScatterSupport = try await api.scatterSupport()
+            var spec: ScatterGatherSpec = spec
+            var warnings: [String] = support.chooseRules(for: &spec).map { [$0] } ?? []
+            warnings += spec.commandWarnings + aboutOptions
+            var request = try await api.request(for: spec, template: template, in: support) { warnings.append($0) }
             let tree = try await operations.tree(workdir: options.workdir, files: options.files)
             try tree.check(isStrict: spec.strict)
             if case .files(let paths) = input {
@@ -130,13 +131,13 @@ extension Cluster {
                 // because the job's results say why it ended.
                 if (error as? CoterieError)?.code == .conflict { return warnings }
                 // Cancel the job from a separate task, because the current task may itself be cancelled.
-                try? await LoopFuture(on: operations.loop) { () throws(CoterieError) in
-                    _ = try await operations.client.schedule(.cancelGather(id: spec.name))
+                try? await LoopFuture(on: operations.loop) { [id = spec.name] () throws(CoterieError) in
+                    _ = try await operations.client.schedule(.cancelGather(id: id))
                 }.value()
                 throw error
             }
         }
-        return Gather(id: spec.name, warnings: spec.commandWarnings + aboutOptions + warnings, cluster: self)
+        return Gather(id: spec.name, warnings: warnings, cluster: self)
     }
 
     /// Finds a job that any client has submitted. Throws `notFound` if there is none.

@@ -1,5 +1,6 @@
 // `--strict` and `--no-strict` of the containers that run a user's command outside a job.
 import ArgumentParser
+import Model
 
 package struct StrictFlag: ParsableArguments {
     @Flag(
@@ -9,5 +10,5 @@ package struct StrictFlag: ParsableArguments {
 
     package init() {}
 
-    package var isStrict: Bool { strict ?? true }
+    package var isStrict: Bool { strict ?? (environment(ContainerSpec.lenientVariable) == nil) }
 }

@@ -77,6 +77,8 @@ package struct RootCommand: StrictCommand {
         }
         options.spec = try given.spec(id: gather)
         options.spec?.sharesSlots = false
+        // The node sets this variable in every pod that was applied below the level of strict jobs.
+        if given.strict == nil, environment(ContainerSpec.lenientVariable) != nil { options.spec?.strict = false }
         (options.input, options.files) = (rows ?? input, files)
         return options
     }

@@ -15,7 +15,6 @@ extension ScatterCommand {
         PROGRAM:
           --leaf <command>      The shell command for one shard.
           --workdir <dir>       Ship this project as the working directory.
-          --strict              Run under bash -euo pipefail, and refuse uncertain results.
 
         RESULTS:
           --merge <command>     Pass all results through this command.
@@ -25,9 +24,9 @@ extension ScatterCommand {
           --intermediate        These results may go once the later stages have succeeded.
 
         A PIPELINE OF TWO STAGES:
-          sorted=$(coterie scatter --detach --intermediate --strict --cache \
+          sorted=$(coterie scatter --detach --intermediate --cache \
             --files '*.txt' --leaf 'sort "$1" > "$COTERIE_OUT/$1"')
-          coterie scatter --strict --cache --each "$sorted" --leaf 'uniq -c "$1"'
+          coterie scatter --cache --each "$sorted" --leaf 'uniq -c "$1"'
 
         All options: coterie scatter --help
         """#

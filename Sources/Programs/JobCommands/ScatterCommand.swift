@@ -11,6 +11,7 @@ import Model
 import ScatterClient
 import ScatterCore
 import ScatterJobs
+import Synchronization
 import Transport
 import Wire
 
@@ -25,8 +26,8 @@ package struct ScatterCommand: ParsableCommand {
 
             coterie scatter --leaf 'grep ERROR' --ok-exit 0,1 --shards 12 --input big.log
             coterie scatter --files 'photos/*.jpg' --leaf 'convert "$1" -resize 50% "$COTERIE_OUT/${1##*/}"' --out small
-            coterie scatter --rows samples.csv --file-column reads --strict --cache --leaf 'echo "$sample"; wc -l < "$reads"'
-            coterie scatter --each "$bams" --strict --cache --leaf 'samtools flagstat "$sample.bam"'
+            coterie scatter --rows samples.csv --file-column reads --cache --leaf 'echo "$sample"; wc -l < "$reads"'
+            coterie scatter --each "$bams" --cache --leaf 'samtools flagstat "$sample.bam"'
             coterie scatter --csv --input orders.csv.gz --workdir . --leaf 'python3 score.py'
             coterie scatter --grid lr=0.1,0.01 --grid seed=1..5 --workdir . --leaf 'python3 train.py $lr $seed' --detach
             echo 'free software' | coterie scatter --to search --deadline 200ms
@@ -60,16 +61,22 @@ package struct ScatterCommand: ParsableCommand {
         let spec: ScatterGatherSpec = try options.spec(id: String(hexadecimal(.random(in: 0 ... .max)).prefix(10)))
         let id: String = spec.name
         if let why = ScatterPods.violation(id: id) { throw CoterieError(.badInput, "--name \(id): \(why)") }
-        let input = try CommandLineInput(source, options, for: spec)
-        for warning in warnings + spec.commandWarnings { writeWarning(warning) }
-        let files: [TreeFile] = try shipped.list(isStrict: spec.strict).files
-        let template: ManifestFile? = try readTemplate()
-        try input.checkStandardInput(options, for: spec)
+        for warning in warnings { writeWarning(warning) }
         let command = UnsafeTransfer(self)
-        // In a pod, keep trying to connect. On Kubernetes, this pod may start before the cluster's nodes.
-        try Invocation.withClientAndLoop(givesUpOnNobody: environment("COTERIE_POD") == nil, waitsForNetwork: true) {
-            client, loop in
-            try await command.value.submit(spec, input, files, template, client, loop)
+        let hasAnswered = Mutex(false)
+        do {
+            // In a pod, keep trying to connect. On Kubernetes, this pod may start before the cluster's nodes.
+            try Invocation.withClientAndLoop(givesUpOnNobody: environment("COTERIE_POD") == nil, waitsForNetwork: true)
+            { [options] client, loop in
+                client.prepareToDial()
+                let support: ScatterSupport = try await ClusterAPI(client, loop).scatterSupport()
+                hasAnswered.withLock { $0 = true }
+                try await command.value.submit(spec, options, in: support, client, loop)
+            }
+        } catch  where !hasAnswered.withLock({ $0 }) {
+            // A mistake in the command is worth knowing without a cluster too.
+            _ = try localParts(of: spec, options)
+            throw error
         }
         if submission.detach { Invocation.show(["id": .string(id)]) { _ in id + "\n" } }
     }
@@ -82,18 +89,34 @@ package struct ScatterCommand: ParsableCommand {
         return file
     }
 
+    /// What a job takes from this machine.
+    private typealias LocalParts = (input: CommandLineInput, files: [TreeFile], template: ManifestFile?)
+
+    /// Finds and checks the job's files. The checks depend on the job's rules, and so on the cluster. This call blocks.
+    private func localParts(of spec: ScatterGatherSpec, _ options: JobOptions) throws -> LocalParts {
+        let input = try CommandLineInput(source, options, for: spec)
+        for warning in spec.commandWarnings { writeWarning(warning) }
+        let files: [TreeFile] = try shipped.list(isStrict: spec.strict).files
+        return (input, files, try readTemplate())
+    }
+
     private func submit(
-        _ spec: ScatterGatherSpec, _ plan: CommandLineInput, _ files: [TreeFile], _ templateFile: ManifestFile?,
-        _ client: ClusterClient, _ loop: EventLoop
+        _ spec: ScatterGatherSpec, _ options: JobOptions, in support: ScatterSupport, _ client: ClusterClient,
+        _ loop: EventLoop
     )
         async throws
     {
         let api = ClusterAPI(client, loop)
-        client.prepareToDial()
-        let support = try await api.scatterSupport()
+        var spec: ScatterGatherSpec = spec
+        support.chooseRules(for: &spec).map(writeWarning)
+        let (plan, files, templateFile): LocalParts = try await loop.blocking {
+            [spec, command = UnsafeTransfer(self)] in
+            Result { try command.value.localParts(of: spec, options) }
+        }.get()
+        try plan.checkStandardInput(options, for: spec)
         // The input is first read here, after the cluster has answered, so that none is consumed if there is no
         // cluster.
-        var (spec, begun): (ScatterGatherSpec, [UInt8]) = (spec, [])
+        var begun: [UInt8] = []
         var hasPaused: Bool = false
         let sizing = ShardSizing(spec, clusterSlots: support.slots)
         if plan.sharder == nil, spec.fromJob != nil {

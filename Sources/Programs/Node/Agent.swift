@@ -287,6 +287,7 @@ public final class Agent {
         pods.runtime?.onLastUsage = { [weak self] in self?.recordLastUsage(of: $0) }
         pods.leads = { [weak self] in self?.core.leads($0) ?? false }
         pods.runtime?.ownerAccess = { [weak self] in self?.ownerAccess(of: $0) ?? OwnerAccess() }
+        pods.runtime?.isStrictByDefault = { [weak self] in self?.core.isStrictByDefault(pod: $0) ?? true }
         pods.startTurn = { [weak self] in self?.startTurn(of: $0) }
         pods.waivedLimits = { [weak self] in self?.waivedLimits(of: $0) ?? [] }
         // Until the leader knows that this node has no sandbox, it places pods here that then fail.

@@ -15,4 +15,14 @@ extension ScatterJob {
         guard spec.strict else { return .lenient }
         return createdAtLevel >= FeatureLevel.strictByDefault ? .checked : .pipefail
     }
+
+    /// Whether the job is what submitting `given` again would ask for. Before ``FeatureLevel/strictByDefault``, a
+    /// specification without `strict` has made a lenient job.
+    public func has(_ given: ScatterGatherSpec) -> Bool {
+        var wanted: ScatterGatherSpec = given.stored
+        if !given.hasExplicitStrict, !spec.strict, createdAtLevel < FeatureLevel.strictByDefault {
+            wanted.strict = false
+        }
+        return spec == wanted
+    }
 }

@@ -9,7 +9,9 @@ extension SchedulingMachine {
     /// Gives a running pod the containers of another template. The pod's node replaces those that differ.
     mutating func replaceContainers(of pod: PodRecord, _ spec: PodSpec, index: UInt64, level: Int) {
         let changed: Set<String> = pod.spec.containersReplaced(by: spec)
+        let isStrict: Bool = workload(of: pod)?.isStrictByDefault ?? false
         change(pod.name, spec: spec) { record in
+            record.isStrictByDefault = isStrict
             if level >= FeatureLevel.confirmedUpdates { record.pendingUpdate = index }
             for i in record.status.containers.indices where changed.contains(record.status.containers[i].name) {
                 record.status.containers[i].ready = false

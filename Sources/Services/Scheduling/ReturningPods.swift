@@ -42,6 +42,7 @@ extension SchedulingMachine {
             guard isAllowed, case .success(let new) = plan([spec], lost.owner, isApply: false) else { continue }
             insert(new, lost.owner, index: index, now: now)
             if lost.isGuests { change(lost.name) { $0.isGuests = true } }
+            change(lost.name) { $0.isStrictByDefault = lost.isStrictByDefault }
         }
     }
 }

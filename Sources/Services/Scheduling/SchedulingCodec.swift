@@ -463,6 +463,8 @@ extension SchedulingMachine {
     private static let versionWithHistories: UInt8 = 11
     /// This version is written only if a pod or workload is a guest's. Those marks come after the histories.
     private static let versionWithGuests: UInt8 = 12
+    /// This version is written only if a pod or workload is, or has been, strict by default. Those marks come last.
+    private static let versionWithStrictWork: UInt8 = 13
 
     public func encode(into writer: inout ByteWriter) {
         // Write the lowest version that can hold the state, so that earlier builds can read the snapshot whenever
@@ -480,6 +482,7 @@ extension SchedulingMachine {
         if hasUnsentLogs || !marks.isEmpty { version = SchedulingMachine.versionWithUnsentLogs }
         if hasHistories { version = SchedulingMachine.versionWithHistories }
         if hasGuestWork { version = SchedulingMachine.versionWithGuests }
+        if hasStrictWork { version = SchedulingMachine.versionWithStrictWork }
         writer.u8(version)
         writer.varint(lastUID)
         let pods = pods
@@ -512,13 +515,14 @@ extension SchedulingMachine {
         encodeMarks(into: &writer)
         if version >= SchedulingMachine.versionWithHistories { encodeHistories(into: &writer) }
         if version >= SchedulingMachine.versionWithGuests { encodeGuestWork(into: &writer) }
+        if version >= SchedulingMachine.versionWithStrictWork { encodeStrictWork(into: &writer) }
     }
 
     public init(decoding reader: inout ByteReader) throws(WireError) {
         self.init()
         let start = reader.position
         let version = try reader.u8()
-        guard (1...SchedulingMachine.versionWithGuests).contains(version) else {
+        guard (1...SchedulingMachine.versionWithStrictWork).contains(version) else {
             throw .invalid(at: start, what: "version of scheduling")
         }
         lastUID = try reader.varint()
@@ -578,5 +582,6 @@ extension SchedulingMachine {
         try decodeMarks(from: &reader)
         if version >= SchedulingMachine.versionWithHistories { try decodeHistories(from: &reader) }
         if version >= SchedulingMachine.versionWithGuests { try decodeGuestWork(from: &reader) }
+        if version >= SchedulingMachine.versionWithStrictWork { try decodeStrictWork(from: &reader) }
     }
 }

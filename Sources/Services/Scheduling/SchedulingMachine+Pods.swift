@@ -98,6 +98,7 @@ extension SchedulingMachine {
             let uid = nextUID(index)
             var record: PodRecord = PodRecord(spec: spec, uid: uid, owner: owner, createdMilliseconds: now)
             record.isGuests = workload(of: record)?.isGuests ?? false
+            record.isStrictByDefault = workload(of: record)?.isStrictByDefault ?? false
             podTable[spec.name] = Stored(record: record, bytes: bytes)
             reindex(from: nil, to: pod(named: spec.name))
             specBytes += bytes

@@ -144,6 +144,7 @@ extension SchedulingMachine {
         }
         var record = WorkloadRecord(definition)
         record.isGuests = workloadTable[parent]?.isGuests ?? false
+        record.isStrictByDefault = workloadTable[parent]?.isStrictByDefault ?? false
         if case .schedule = definition.rules { record.lastStart = definition.seconds / 60 }
         guard case .job = definition.rules else { return keep(record, index: index, now: now) }
         var job = JobProgress(started: now, parent: parent)

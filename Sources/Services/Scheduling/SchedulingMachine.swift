@@ -137,6 +137,9 @@ public struct SchedulingMachine: Sendable {
         let earlierUID: UInt64 = lastUID
         let result: SchedulingResult = carryOut(command, index: index, now: now, level: level)
         if result.error == nil { attribute(command, toGuest: isFromGuest, changeable: changeable, lastUID: earlierUID) }
+        if result.error == nil, level >= FeatureLevel.strictByDefault {
+            noteStrictWork(of: command, changeable: changeable, lastUID: earlierUID)
+        }
         for (name, before) in changeable { recordChange(of: name, from: before, by: command, wallTime: wallTime) }
         restoreLostPods(index: index, now: now)
         return result

@@ -67,6 +67,8 @@ public struct PodRecord: Hashable, Sendable {
     public var pendingUpdate: UInt64?
     /// See `GuestWork.swift`. For the pods that the leader makes for a scatter job, the job decides instead.
     public internal(set) var isGuests: Bool = false
+    /// See `StrictWork.swift`. Here too, a scatter job decides for its pods.
+    public internal(set) var isStrictByDefault: Bool = false
 
     public init(
         spec: PodSpec, uid: UInt64, generation: UInt64 = 1, node: NodeID? = nil, status: PodStatus = PodStatus(),

@@ -128,6 +128,10 @@ public struct WorkloadRecord: Hashable, Sendable {
     public internal(set) var history: WorkloadHistory = WorkloadHistory()
     /// Whether its new pods are a guest's: see `GuestWork.swift`.
     var isGuests: Bool = false
+    /// Whether its new pods are strict by default: see `StrictWork.swift`.
+    var isStrictByDefault: Bool = false
+    /// The ``PodSpec/shape`` of each template that it had before it first became strict.
+    var lenientShapes: [UInt64] = []
 
     init(_ definition: WorkloadDefinition) { self.definition = definition }
 

@@ -181,7 +181,7 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
         }
         try await handle.refresh()
         guard let spec = options.spec else { return handle }
-        guard handle.job.spec == spec.stored, !handle.job.state.isTerminal else {
+        guard handle.job.has(spec), !handle.job.state.isTerminal else {
             throw CoterieError(
                 .conflict, "gather \(options.gather) exists already",
                 hint: "remove it: coterie gather delete \(options.gather)")

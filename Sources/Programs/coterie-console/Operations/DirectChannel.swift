@@ -36,7 +36,9 @@ extension Call {
             throw CoterieError(.notAllowed, "gather \(name) was not created with this token")
         }
         guard handle.job.spec.takesDirectShards, !handle.job.inputEnded, !handle.job.state.isTerminal else {
-            throw CoterieError(.conflict, "gather \(name) takes no direct shards", hint: "append the shards instead")
+            let remedy: String = handle.job.spec.strict ? ", or create the job with \"strict\": false" : ""
+            throw CoterieError(
+                .conflict, "gather \(name) takes no direct shards", hint: "append the shards instead" + remedy)
         }
         let channel = DirectChannel(handle)
         caller.channels[channel.id] = channel

@@ -26,6 +26,9 @@ struct JobRequest {
     static let inputParameters: [APIField] =
         recordFields + [.optional("decompress", .flag), .optional("folders", .flag)]
 
+    /// Identifies the jobs of pools and maps of 0.7.0's Python client, which does not say that they must be lenient.
+    private static let pythonWorkerSetup: String = #"cd "${COTERIE_FILES:-.}" && sh .coterie/setup"#
+
     private(set) var spec: ScatterGatherSpec
     private(set) var template: ManifestFile?
     private(set) var directoryIdentity: DirectoryIdentity?
@@ -35,8 +38,9 @@ struct JobRequest {
     /// - Parameters:
     ///   - body: checked by ``schema``.
     ///   - id: used if the body has no name.
-    init(body: JSONValue, id: String) throws(CoterieError) {
+    init(body: JSONValue, id: String, in support: ScatterSupport) throws(CoterieError) {
         var options = JobOptions(body: body)
+        if options.strict == nil, options.setup == JobRequest.pythonWorkerSetup { options.strict = false }
         try JobRequest.addRecords(of: body, to: &options)
         options.decompress = body["decompress"].map { $0 == true }
         guard options.decompress == nil || options.fromJob != nil else {
@@ -49,6 +53,7 @@ struct JobRequest {
         }
         let aboutOptions: [String] = try options.check()
         spec = try options.spec(id: id)
+        let aboutRules: [String] = support.chooseRules(for: &spec).map { [$0] } ?? []
         spec.files = (body["files"]?.stringMap ?? [:]).mapValues { Array($0.utf8) }
         spec.input = body.string("input").map { Array($0.utf8) }
         if let path = spec.files.keys.first(where: { !$0.isPlainRelativePath }) {
@@ -65,7 +70,7 @@ struct JobRequest {
         template = body["template"].map {
             ManifestFile(name: "template", text: $0.stringValue.map { Array($0.utf8) } ?? $0.utf8)
         }
-        warnings = JobRequest.repeated(in: body) + spec.commandWarnings + aboutOptions
+        warnings = JobRequest.repeated(in: body) + aboutRules + spec.commandWarnings + aboutOptions
     }
 
     /// Reads the parameters of an input upload. In the resulting `spec`, only the sharder and the options for records
@@ -77,6 +82,7 @@ struct JobRequest {
         }
         var options = JobOptions(of: .http)
         options.open = true
+        options.strict = job.strict
         options.streamLeaf = job.streamLeaf
         options.frames = job.streamFrames
         options.hasShardFiles = job.shardsAreFiles

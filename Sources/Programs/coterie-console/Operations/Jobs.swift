@@ -153,12 +153,13 @@ extension Call {
         let seed = key == nil ? "\(UInt64.random(in: 0 ... .max))" : exchange.request.header("idempotency-key") ?? ""
         let generated = String(
             try ContentHasher.digest(of: Array("job \(caller.token) \(seed)".utf8)).digits.prefix(10))
-        let given = try JobRequest(body: body, id: generated)
+        let support: ScatterSupport = try await api.scatterSupport()
+        let given = try JobRequest(body: body, id: generated, in: support)
         var notes: [String] = given.warnings
         var request: SubmitRequest
         do {
             request = try await api.request(
-                for: given.spec, template: given.template, in: api.scatterSupport(), seesSubmittersFiles: false
+                for: given.spec, template: given.template, in: support, seesSubmittersFiles: false
             ) {
                 notes.append($0)
             }

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -20,6 +21,7 @@ from ._files._shard_files import pack_rows, pack_shards
 from ._files._uploads import Uploads
 from ._files._windows import shipped_name
 from ._jobs import _chain
+from ._jobs._default_rules import given_strict, is_strict_by_default
 from ._jobs._feeding import opening
 from ._jobs._job import Job, job_fields, job_path
 from ._jobs._keywords import DEFAULT_WITH_INPUT, DEFAULT_WITHOUT_INPUT, INPUT_PARAMETERS, SHARDERS, Submitter
@@ -130,6 +132,8 @@ class Cluster(Submitter, Maps):
         options["grid"] = _axes(options["grid"])
         if isinstance(options["file_columns"], str):
             options["file_columns"] = [options["file_columns"]]
+        options["strict"] = given_strict(options["strict"])
+        is_strict = functools.cache(lambda: is_strict_by_default(self._transport) if options["strict"] is None else options["strict"])
         has_sharder = any(options[keyword] is not None for keyword in SHARDERS)
         if not has_sharder:
             has_input = options["input"] or options["from_job"] is not None
@@ -141,13 +145,13 @@ class Cluster(Submitter, Maps):
         fields |= {"leaf": command, "template": _template(options["template"]), "rows": options["rows"] is not None or None}
         fields |= {"args": options["args"] is not None or None, "shardFiles": options["shard_files"] is not None or None}
         fields |= _here.fields(options["here"])
-        with strictly(options["strict"] is not False):
+        with strictly(is_strict):
             tree = project_tree(options["workdir"], options["files"])
         uploads = Uploads()
         uploads.inherit(_chain.source_ids(options))
         uploads.add(tree.values())
         with (
-            strictly(options["strict"] is not False),
+            strictly(is_strict),
             _input(options, tree, query, uploads) as given,
             opening(self._transport, fields, tree) as job,
             self._with_row_files(job, given, tree, uploads) if options["file_columns"] else contextlib.nullcontext(given) as upload,

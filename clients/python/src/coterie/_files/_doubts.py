@@ -1,14 +1,14 @@
-"""Reports a doubt, such as a file that is left out of a job: as a warning, or for a job with `strict` as an error."""
+"""Reports a doubt, such as a file that is left out of a job: as a warning, or for a strict job as an error."""
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 
 from .._errors import CoterieError, log
 
-_IS_STRICT: ContextVar[bool] = ContextVar("is_strict", default=False)
+_IS_STRICT: ContextVar[Callable[[], bool]] = ContextVar("is_strict", default=lambda: False)
 
 
 def doubt_error(text: str, code: str = "badInput") -> CoterieError:
@@ -16,14 +16,14 @@ def doubt_error(text: str, code: str = "badInput") -> CoterieError:
 
 
 def doubt(text: str) -> None:
-    if _IS_STRICT.get():
+    if _IS_STRICT.get()():
         raise doubt_error(text)
     log.warning("coterie: %s", text)
 
 
 @contextlib.contextmanager
-def strictly(is_strict: bool) -> Iterator[None]:
-    """Within this context, `doubt` raises an error if `is_strict` is true."""
+def strictly(is_strict: Callable[[], bool]) -> Iterator[None]:
+    """Within this context, `doubt` raises an error if `is_strict` returns true. That may ask the cluster, so only a doubt calls it."""
     token = _IS_STRICT.set(is_strict)
     try:
         yield

@@ -351,7 +351,7 @@ class Job(Retrier):
     ) -> None:
         named = {"leaf": command or None, "merge": merge, "checkpoints": checkpoints}
         body = _changed_fields(changes) | {name: value for name, value in named.items() if value is not None}
-        with strictly(bool(workdir or files) and _is_strict(self.status())):
+        with strictly(lambda: _is_strict(self.status())):
             tree = project_tree(workdir, files)
         if tree:
             self._inputs().add(tree.values())

@@ -16,7 +16,7 @@ from .._jobs._job import Job
 from .._jobs._pieces import send
 
 #: The fields that a keeping job copies, so that a node finds the same cached setup for it.
-_SETUP_FIELDS = ("setup", "cacheSetup", "env", "image", "nodeSelector", "copies")
+_SETUP_FIELDS = ("setup", "cacheSetup", "env", "image", "nodeSelector", "copies", "strict")
 _KEEPER_SECONDS = 10.0
 
 

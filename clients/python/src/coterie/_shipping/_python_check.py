@@ -51,7 +51,7 @@ def is_missing(transport: Transport, fields: Mapping[str, object]) -> bool:
     leaf = f"mkdir {DIRECTORY} && (\n{script(None)}) && ls {DIRECTORY} && rm -r {DIRECTORY}"
     try:
         # With `parallel`, the job does not wait for a free core.
-        with opening(transport, options | {"leaf": leaf, "index": 1, "parallel": 1}, {}) as job:
+        with opening(transport, options | {"leaf": leaf, "index": 1, "parallel": 1, "strict": False}, {}) as job:
             job._transport.call("PUT", f"{job._path}/input")
             try:
                 job.wait(_TIMEOUT_SECONDS)
