@@ -27,6 +27,11 @@ struct RawPath: Hashable, Sendable {
         return RawPath(c: joined + child.c)
     }
 
+    /// The parts before and after the last slash; nil if there is none.
+    var parentAndName: (parent: RawPath, name: RawPath)? {
+        c.lastIndex(of: 47).map { (RawPath(c: c[..<$0] + [0]), RawPath(c: Array(c[($0 + 1)...]))) }
+    }
+
     /// The path as text, for messages.
     var text: String { String(decoding: c.dropLast().map { UInt8(truncatingIfNeeded: $0) }, as: UTF8.self) }
 

@@ -5,11 +5,11 @@ import Glibc
 import Model
 
 struct SharedMemoryWatch {
-    private static let directory: String = "/dev/shm"
+    static let directory: String = "/dev/shm"
     /// Up to this much stays, because commands may keep small state there between attempts.
     private static let harmlessBytes: UInt64 = 64 << 20
     /// Whether the directory is the one that `coterie-init` has made for a leaf, and not a volume or the host's.
-    private static let isOwn: Bool = MountEntry.all().last { $0.point == directory }?.source == "coterie-shm"
+    static let isOwn: Bool = MountEntry.all().last { $0.point == directory }?.source == "coterie-shm"
 
     private let earlier: [RawPath]?
 

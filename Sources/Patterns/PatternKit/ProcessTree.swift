@@ -105,12 +105,15 @@ package struct ProcessTree {
         guard let path = file(of: getpid(), descriptor: descriptor) else { return false }
         return family(of: id).contains { member in
             directoryEntries("/proc/\(member)/fd").compactMap { Int32($0) }.contains { number in
-                // The mode of a descriptor's link is that with which the file was opened.
-                var link = stat()
-                return file(of: member, descriptor: number) == path && lstat("/proc/\(member)/fd/\(number)", &link) == 0
-                    && link.st_mode & S_IWUSR != 0
+                file(of: member, descriptor: number) == path && isWritable(number, of: member)
             }
         }
+    }
+
+    package static func isWritable(_ descriptor: Int32, of id: Int32) -> Bool {
+        // The mode of a descriptor's link is that with which the file was opened.
+        var link = stat()
+        return lstat("/proc/\(id)/fd/\(descriptor)", &link) == 0 && link.st_mode & S_IWUSR != 0
     }
 
     /// When the process started, in clock ticks since the boot.

@@ -1,4 +1,4 @@
-// The directories other than the working directory that a job with `--strict` restores after each shard: `/tmp`,
+// The directories other than the working directory that a strict job restores after each shard: `/tmp`, `/dev/shm`,
 // `$HOME` and `$TMPDIR`. Only directories that belong to the leaf's container alone are restored. Volumes and the
 // host's directories are mounts, and are never touched.
 import Client
@@ -9,13 +9,34 @@ import Model
 import Transport
 
 enum PrivateDirectories {
-    private static let leafBegan: Int64 = ArrivalTimes.fileClock
+    static let leafBegan: Int64 = ArrivalTimes.fileClock
 
     /// Records the leaf's start time. Call this before the setup, because that time distinguishes the setup's files
     /// from the image's.
     static func begin() { _ = leafBegan }
 
-    /// Records the state of these directories, so that they can be restored. Blocks.
+    /// `$HOME` and `$TMPDIR`, whether or not they are private.
+    static func named(in variables: [String: String]) -> [String] {
+        ["HOME", "TMPDIR"].compactMap { variables[$0] ?? CommandProcess.inherited[$0] }
+    }
+
+    /// The real paths of `~/.cache` and `$XDG_CACHE_HOME`, which need not exist. They are not restored, so that a leaf
+    /// downloads a model once.
+    static func caches(variables: [String: String]) -> [String] {
+        let variables: [String: String] = CommandProcess.inherited.merging(variables) { $1 }
+        return [variables["HOME"].map { $0 + "/.cache" }, variables["XDG_CACHE_HOME"]].compactMap { path in
+            guard let path, path.isAbsolutePath, let (parent, name) = RawPath(path).parentAndName else { return nil }
+            return realPath(path) ?? realPath(parent.text).map { "\($0)/\(name.text)" } ?? path
+        }
+    }
+
+    /// The leaf's `/dev/shm`, unless it is a volume or the host's.
+    /// - Parameter store: an empty directory.
+    static func sharedMemory(originalsIn store: String) -> RestoredTree? {
+        SharedMemoryWatch.isOwn ? RestoredTree(RawPath(SharedMemoryWatch.directory), originals: RawPath(store)) : nil
+    }
+
+    /// The directories on disk, whose state the caller must still record. Blocks.
     /// - Parameters:
     ///   - variables: the environment of the job's commands.
     ///   - spared: directories to leave out, because they are restored in another way or hold the copies from which
@@ -27,9 +48,10 @@ enum PrivateDirectories {
         let foreign: [String] =
             MountEntry.all().map(\.point).filter { $0 != own && isWithin($0, own) }
             + spared.compactMap(realPath)
-        let named: [String] = ["HOME", "TMPDIR"].compactMap { variables[$0] ?? CommandProcess.inherited[$0] }
-        let usable: Set<String> = Set((["/tmp", "/var/tmp"] + named).compactMap(realPath)).filter { path in
-            path != "/" && isWithin(path, own) && !foreign.contains { isWithin(path, $0) }
+        let usable: Set<String> = Set((["/tmp", "/var/tmp"] + named(in: variables)).compactMap(realPath)).filter {
+            path in
+            path != "/" && PathStatus(RawPath(path))?.isDirectory == true && isWithin(path, own)
+                && !foreign.contains { isWithin(path, $0) }
         }
         var trees: [RestoredTree] = []
         for path in usable.sorted() where !usable.contains(where: { $0 != path && isWithin(path, $0) }) {
@@ -39,9 +61,7 @@ enum PrivateDirectories {
             let inner: [RawPath] = foreign.filter { isWithin($0, path) }.map {
                 RawPath($0.pathComponents().dropFirst(depth).joined(separator: "/"))
             }
-            var tree = RestoredTree(RawPath(path), originals: RawPath(originals), sparing: Set(inner))
-            try tree.keepChanges(.restoredIfSmall(olderThan: leafBegan))
-            trees.append(tree)
+            trees.append(RestoredTree(RawPath(path), originals: RawPath(originals), sparing: Set(inner)))
         }
         return trees
     }

@@ -16,17 +16,25 @@ struct PythonBytecode {
     /// A directory that has changed within this many nanoseconds may change again without getting a new timestamp.
     private static let clockTick: Int64 = 20_000_000
 
+    /// Whether anything but bytecode is removed from a cache, and then the cache itself if it is empty.
+    private let removesOthers: Bool
     private var seen: [RawPath: PathStatus] = [:]
+
+    init(removesOthers: Bool = false) { self.removesOthers = removesOthers }
 
     /// Sets the flags of each `.pyc` file in a `__pycache__` directory, and removes the files that cannot take them.
     /// Blocks.
     mutating func requireSourceHashes(in cache: RawPath) {
         guard let stamp = PathStatus(cache), stamp.isDirectory, stamp != seen[cache] else { return }
         if ArrivalTimes.fileClock - stamp.changed > PythonBytecode.clockTick { seen[cache] = stamp }
-        for name in cache.entries() where name.text.hasSuffix(".pyc") && !PythonBytecode.setFlags(of: cache / name) {
+        for name in cache.entries() where (removesOthers || name.text.hasSuffix(".pyc")) && !keeps(cache / name) {
             (cache / name).remove()
         }
+        if removesOthers { rmdir(cache.c) }
     }
+
+    /// Sets the flags of one file in a `__pycache__` directory. False if it is no bytecode that can take them.
+    func keeps(_ file: RawPath) -> Bool { file.text.hasSuffix(".pyc") && PythonBytecode.setFlags(of: file) }
 
     private static func setFlags(of path: RawPath) -> Bool {
         let file: Int32 = open(path.c, O_RDWR | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK)

@@ -26,6 +26,9 @@ final class Workspace: @unchecked Sendable {
     /// With `strict`: a directory for ``ShellNotes``, and for the copies from which ``neighbours`` are restored.
     private(set) var notes: String?
 
+    /// With `strict`: the daemons that the setup has started, if any.
+    var daemons: SetupDaemons?
+
     /// The parent of ``directory`` and ``output``.
     let top: String
     private let isOverlay: Bool
@@ -36,6 +39,8 @@ final class Workspace: @unchecked Sendable {
     private var neighbours: [RestoredTree] = []
     /// Detects writes to the parts of the working directory that are not restored after each shard.
     private var watch: DirectoryWatch
+    private var changeWatch: ChangeWatch?
+    private var comparisonCost: ComparisonCost = ComparisonCost()
     private let mountWatch: MountWatch = MountWatch()
     private var placed: (input: PlacedPath, stamp: PathStatus?)?
 
@@ -95,11 +100,17 @@ final class Workspace: @unchecked Sendable {
     }
 
     /// Fills the working directory from ``originals``, the untouched copy of the shipped files.
-    func furnish() throws(CoterieError) { _ = try tidy() }
+    func furnish() throws(CoterieError) {
+        _ = try tidy()
+        comparisonCost = ComparisonCost()
+    }
 
     /// Prepares the workspace for a strict job. Call this before the setup.
     func beginStrictly(scratch: String) throws(CoterieError) {
-        notes = try makeScratch(in: scratch)
+        // The directory is hidden, so that it outlasts `rm -rf /tmp/*`.
+        let hidden: String = "\(scratch)/.coterie-notes-\(hexadecimal(.random(in: 0 ... .max)))"
+        try makeDirectory(hidden, mode: 0o700)
+        notes = hidden
         tree.bytecode = nil
         PrivateDirectories.begin()
     }
@@ -116,21 +127,37 @@ final class Workspace: @unchecked Sendable {
     /// Like ``keepChanges()``, but for a strict job, which also restores the setup's files and the leaf's other
     /// directories after each shard.
     /// - Parameter variables: the environment of the job's commands.
-    func keepEverything(variables: [String: String]) throws(CoterieError) {
+    /// - Parameter isChecked: false for a job from before the checked rules, which keeps no caches, and has no `/dev/shm` restored.
+    func keepEverything(variables: [String: String], isChecked: Bool) throws(CoterieError) {
         guard let notes else { preconditionFailure("a strict workspace has begun strictly") }
-        tree.mounts = mountWatch.points()
-        try tree.keepChanges(.restored)
+        let caches: [String] = isChecked ? PrivateDirectories.caches(variables: variables) : []
+        let holdings: SetupDaemons.Holdings? = daemons?.holdings()
+        func record(_ tree: RestoredTree, _ additions: RestoredTree.Additions) throws(CoterieError) -> RestoredTree {
+            var tree: RestoredTree = tree
+            tree.mounts = mountWatch.points()
+            tree.bytecode = isChecked ? PythonBytecode(removesOthers: true) : nil
+            tree.spare(caches)
+            if let holdings { tree.spare(holdings) }
+            try tree.keepChanges(additions)
+            return tree
+        }
+        tree = try record(tree, .restored)
         let store: String = isOverlay ? NodeFiles.originals : notes + "/top"
-        try makeDirectory(store, mode: 0o700)
-        var rest: RestoredTree = RestoredTree(
+        for path in [notes, store, notes + "/shm"] { try makeDirectory(path, mode: 0o700) }
+        let rest: RestoredTree = RestoredTree(
             RawPath(top), originals: RawPath(store), changes: isOverlay ? RawPath(NodeFiles.changes) : nil,
             sparing: Set(
                 [directory, output, originals].filter { $0.hasPrefix(top + "/") }.map {
                     RawPath(String($0.dropFirst(top.count + 1)))
                 }))
-        try rest.keepChanges(.restored)
-        neighbours =
-            [rest] + (try PrivateDirectories.trees(variables: variables, sparing: [top, notes], originalsIn: notes))
+        neighbours = [try record(rest, .restored)]
+        for other in try PrivateDirectories.trees(variables: variables, sparing: [top, notes], originalsIn: notes) {
+            neighbours.append(try record(other, .restoredIfSmall(olderThan: PrivateDirectories.leafBegan)))
+        }
+        // What the setup has put into shared memory is there to be shared, and may be large.
+        if isChecked, let memory = PrivateDirectories.sharedMemory(originalsIn: notes + "/shm") {
+            neighbours.append(try record(memory, .kept))
+        }
         awaitClockTick()
     }
 
@@ -208,8 +235,17 @@ final class Workspace: @unchecked Sendable {
     /// Restores the known state. Returns the files that the shard has written outside of ``output``.
     func tidy() throws(CoterieError) -> [RawPath] {
         var discarded: [RawPath] = []
-        tree.mounts = mountWatch.points()
-        for index in neighbours.indices { neighbours[index].mounts = tree.mounts }
+        let mounts: Set<RawPath> = mountWatch.points()
+        // A change may have been hidden by a mount that is gone now.
+        if mounts != tree.mounts { changeWatch?.forgetDirectories() }
+        let holdings: SetupDaemons.Holdings? = daemons?.holdings()
+        func prepare(_ tree: inout RestoredTree) {
+            tree.mounts = mounts
+            tree.watch = changeWatch
+            if let holdings { tree.spare(holdings) }
+        }
+        prepare(&tree)
+        for index in neighbours.indices { prepare(&neighbours[index]) }
         if let placed, placed.input.isInSameDirectory, let stamp = PathStatus(work / placed.input.path) {
             if placed.stamp.map(stamp.isWritten(since:)) ?? true { discarded.append(placed.input.path) }
             (work / placed.input.path).remove()
@@ -228,12 +264,22 @@ final class Workspace: @unchecked Sendable {
         for name in RawPath(output).entries() where !tree.mounts.contains(RawPath(output)) {
             (RawPath(output) / name).remove()
         }
-        discarded += try tree.restore() + watch.written()
+        discarded += try restoreTrees() + watch.written()
         for cache in watch.pythonCaches { tree.bytecode?.requireSourceHashes(in: work / cache) }
-        for index in neighbours.indices { _ = try neighbours[index].restore() }
         awaitClockTick()
         // Do not report files in `__pycache__`: a project may ship these caches, and Python then updates them.
         return discarded.filter { !$0.text.pathComponents().contains(DirectoryWatch.pythonCache.text) }
+    }
+
+    /// Returns the files that the shard has written in the working directory.
+    private func restoreTrees() throws(CoterieError) -> [RawPath] {
+        let began: ContinuousClock.Instant = .now
+        changeWatch?.collect()
+        let discarded: [RawPath] = try tree.restore()
+        for index in neighbours.indices { _ = try neighbours[index].restore() }
+        changeWatch?.finish()
+        if changeWatch == nil, comparisonCost.add(from: began, to: .now) { changeWatch = ChangeWatch() }
+        return discarded
     }
 
     /// Waits until the file system's clock is past the latest recorded status change time. A command can change a file

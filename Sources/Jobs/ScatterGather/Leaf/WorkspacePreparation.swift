@@ -176,12 +176,16 @@ struct WorkspacePreparation {
 
     private func keepChanges(of workspace: Workspace) async throws(CoterieError) -> Outcome {
         let variables: [String: String] = workspace.variables.merging(job.spec.environment) { $1 }
+            .merging(workspace.exported.compactMapValues { $0 }) { $1 }
+        let (isChecked, hasSetup): (Bool, Bool) = (job.rules == .checked, job.spec.setup != nil)
         // The program of a stream leaf keeps running between shards, so no directory is restored for it.
         let restoresAll: Bool = job.spec.strict && !job.spec.streamLeaf
         try await handle.loop.blocking {
             Result { () throws(CoterieError) in
                 if restoresAll {
-                    try workspace.keepEverything(variables: variables)
+                    let common: [String] = PrivateDirectories.named(in: variables)
+                    workspace.daemons = hasSetup ? SetupDaemons(common: common) : nil
+                    try workspace.keepEverything(variables: variables, isChecked: isChecked)
                 } else {
                     try workspace.keepChanges()
                 }
