@@ -21,19 +21,19 @@ enum ContainerRefusals {
                 guard let leaf = job.leafPod else {
                     return ("run a job whose pods are applied by hand", "apply the ScatterGather itself")
                 }
-                return obstacle(in: leaf, needsLimits: job.spec.strict)
+                return obstacle(in: leaf)
             }
             guard case .retry(let retry) = command.action, let job = jobs[command.id] else { return nil }
-            return retry.changes.pods(of: job)?.leaf.flatMap { obstacle(in: $0, needsLimits: job.spec.strict) }
+            return retry.changes.pods(of: job)?.leaf.flatMap { obstacle(in: $0) }
         case .scheduling(let command):
-            return command.newPods.lazy.compactMap { obstacle(in: $0, needsLimits: true) }.first.map {
-                ($0.what, "let Kubernetes run the pod: coterie expand --for kubernetes -f FILE")
+            return command.newPods.lazy.compactMap { obstacle(in: $0)?.what ?? limit(in: $0) }.first.map {
+                ($0, "let Kubernetes run the pod: coterie expand --for kubernetes -f FILE")
             }
         default: return nil
         }
     }
 
-    private static func obstacle(in pod: PodSpec, needsLimits: Bool) -> Obstacle? {
+    private static func obstacle(in pod: PodSpec) -> Obstacle? {
         if let other = pod.allContainers.first(where: { !ImageReference.isHost($0.image) }) {
             return (
                 "run the image \(other.image.debugDescription)", "leave out --image, and make it the workers' image"
@@ -46,12 +46,12 @@ enum ContainerRefusals {
             return ("assign GPUs", "leave out --gpus, give each worker's pod a GPU, and take all its cores with --cpus")
         }
         if !pod.hasEgress { return ("block a pod's traffic", "give the workers' pods a NetworkPolicy") }
-        guard needsLimits else { return nil }
-        let remedy: String = "or --strict, without which shards only reserve that much"
-        if pod.allContainers.contains(where: { $0.resources.memoryBytes != nil }) {
-            return ("enforce a memory limit", "leave out --memory, " + remedy)
-        }
-        guard pod.allContainers.contains(where: { $0.resources.cpuMilli != nil }) else { return nil }
-        return ("enforce a CPU limit", "leave out --cpus, " + remedy)
+        return nil
+    }
+
+    /// A pod's limits are binding. Those of a scatter job only reserve capacity where no node can enforce them.
+    private static func limit(in pod: PodSpec) -> String? {
+        if pod.allContainers.contains(where: { $0.resources.memoryBytes != nil }) { return "enforce a memory limit" }
+        return pod.allContainers.contains { $0.resources.cpuMilli != nil } ? "enforce a CPU limit" : nil
     }
 }

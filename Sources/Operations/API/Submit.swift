@@ -102,13 +102,12 @@ package struct ScatterSupport {
     /// Whether the cluster has ``FeatureLevel/strictByDefault``.
     var isStrictByDefault: Bool
 
-    /// The warning for limits that no node can enforce, if any. A strict job gets no warning, because the nodes refuse
-    /// such a job instead.
-    func limitWarning(cpuMilli: UInt64, memoryBytes: UInt64, isStrict: Bool) -> String? {
+    /// The warning for limits that no node can enforce, if any.
+    func limitWarning(cpuMilli: UInt64, memoryBytes: UInt64) -> String? {
         let flags: [String] =
             (unenforced.cpu && cpuMilli > 0 ? ["--cpus"] : [])
             + (unenforced.memory && memoryBytes > 0 ? ["--memory"] : [])
-        guard !flags.isEmpty, !isStrict else { return nil }
+        guard !flags.isEmpty else { return nil }
         return "no node can enforce \(flags.joined(separator: " and ")), so shards reserve that much, and may use more"
     }
 }
@@ -146,8 +145,7 @@ extension ClusterAPI {
         if let file { request.template = try await leafTemplate(file, onWarning: onWarning) }
         request.template?.constrain(&request.spec)
         let limits: ResourceAmounts = request.spec.resources
-        support.limitWarning(cpuMilli: limits.cpuMilli, memoryBytes: limits.memoryBytes, isStrict: spec.strict)
-            .map(onWarning)
+        support.limitWarning(cpuMilli: limits.cpuMilli, memoryBytes: limits.memoryBytes).map(onWarning)
         if seesSubmittersFiles { await request.identifyDirectory(on: loop, onWarning: onWarning) }
         return request
     }
@@ -290,8 +288,7 @@ extension ClusterAPI {
         (retry.changes, retry.keepsCheckpoints) = (request.changes, request.keepsCheckpoints)
         if request.changes.cpuMilli != nil || request.changes.memoryBytes != nil {
             try await scatterSupport().limitWarning(
-                cpuMilli: request.changes.cpuMilli ?? 0, memoryBytes: request.changes.memoryBytes ?? 0,
-                isStrict: handle.job.spec.strict
+                cpuMilli: request.changes.cpuMilli ?? 0, memoryBytes: request.changes.memoryBytes ?? 0
             ).map(onWarning)
         }
         if handle.job.state == .succeeded, request.merge == nil {

@@ -17,8 +17,7 @@ extension ClusterAPI {
         } else {
             try await handle.send(.update(update))
         }
-        support.limitWarning(cpuMilli: 0, memoryBytes: update.changes.memoryBytes ?? 0, isStrict: earlier.strict)
-            .map(onWarning)
+        support.limitWarning(cpuMilli: 0, memoryBytes: update.changes.memoryBytes ?? 0).map(onWarning)
         if let limit = update.changes.shardTimeout, limit > .zero, earlier.shardTimeout.map({ limit < $0 }) ?? true {
             onWarning("the running attempts keep their time limit, and only later ones get \(limit)")
         }

@@ -170,9 +170,9 @@ extension Agent {
     }
 
     /// The kinds of resource limits that are waived for a scatter job's pod, because no node can enforce them. They
-    /// then only reserve capacity. Empty for a job with `--strict`.
+    /// then only reserve capacity.
     func waivedLimits(of pod: PodRecord) -> UnenforcedResources {
-        core.scatterJob(ofPod: pod.name)?.spec.strict == false ? core.unenforcedResources : []
+        core.scatterJob(ofPod: pod.name) != nil ? core.unenforcedResources : []
     }
 
     /// If the request creates a scatter job, sets the job's random key, owner and account. A client cannot be trusted
