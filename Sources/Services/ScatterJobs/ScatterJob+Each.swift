@@ -49,9 +49,10 @@ extension ScatterJob {
 
     func needsRows(of source: ScatterJob) -> Bool { chain.isEach && !inputEnded && chain.input?.key == source.key }
 
-    /// A strict job refuses a partial source, unless the missing shards become failed shards of its own.
+    /// A source is partial only if its `minSuccess` allows that. A job with ``JobRules/pipefail`` still refuses it, unless
+    /// the missing shards become failed shards of its own.
     func refusesPartialResult(of named: JobSource) -> Bool {
-        spec.strict && (!chain.isEach || (chain.files + chain.after).contains { $0.key == named.key })
+        rules == .pipefail && (!chain.isEach || (chain.files + chain.after).contains { $0.key == named.key })
     }
 }
 

@@ -42,6 +42,9 @@ extension ScatterJob {
     /// Whether the job has failed without starting, which only its sources can cause.
     fileprivate var isBlocked: Bool { state == .failed && awaitsSources }
 
+    /// Whether a lower `minSuccess` would have made this failed job a partial one.
+    fileprivate var lacksOnlySomeShards: Bool { end.failure == nil && !done.isEmpty }
+
     /// Whether a retry can give this ended job the results that it lacks.
     fileprivate var isMendable: Bool {
         isSubmitted && !isDeleted && retryRefusal == nil && state != .succeeded && !hasInheritedFailures
@@ -54,7 +57,7 @@ private struct Obstacle {
     var named: JobSource
     /// Nil if the source was deleted.
     var source: ScatterJob?
-    /// The stage that cannot start, whether it is strict, and what it says about the source.
+    /// The stage that cannot start, whether it refuses a partial source, and what it says about the source.
     var stage: String
     var isStrict: Bool
     var error: CoterieError
@@ -70,6 +73,9 @@ struct SourceFailure {
 extension ScatterJobMachine {
     /// The one remedy that reaches every branch of a pipeline, and that also takes a corrected input file.
     public static let rerunAdvice: String = "run the script again"
+    /// A stage with `each` inherits the failed shards, so it needs the option too.
+    public static let keepGoingAdvice: String =
+        "to go on without the failed shards, give --min-success to their stage and to later ones with --each"
     /// A longer list of commands would not fit into a job's error.
     private static let remedyBytes: Int = 300
     /// Bounds the search for the first failure, which every stage of a long chain repeats within one command.
@@ -163,6 +169,9 @@ extension ScatterJobMachine {
             message = StageWarning(subject + "could not start, and has not been retried since")
         case let source? where source.state == .failed:
             message = source.describeFirstFailure(for: job, after: subject + "has failed")
+            if advisesRerun, job.createdAtLevel >= FeatureLevel.strictByDefault, source.lacksOnlySomeShards {
+                hint += "; " + ScatterJobMachine.keepGoingAdvice
+            }
         case let source? where source.state == .cancelled: message = StageWarning(subject + "was cancelled")
         case let source?
         where source.state == .partial && source.isMendable && origin.isStrict:
@@ -188,7 +197,7 @@ extension ScatterJobMachine {
                 guard let error = blocker(of: stage, among: [named]) else { continue }
                 let source: ScatterJob? = self.job(withKey: named.key)
                 obstacles.append(
-                    Obstacle(named: named, source: source, stage: stage.id, isStrict: stage.spec.strict, error: error))
+                    Obstacle(named: named, source: source, stage: stage.id, isStrict: stage.rules == .pipefail, error: error))
                 if let source, source.awaitsSources, seen.insert(named.key).inserted { stages.append(source) }
             }
         }
