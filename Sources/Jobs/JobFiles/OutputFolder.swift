@@ -68,23 +68,13 @@ package final class OutputFolder: @unchecked Sendable {
         }
     }
 
-    /// The error to report for a job with `--strict` once all its files are installed. It is an error if the job has
-    /// returned no file, or if the directory also has other files. Nil otherwise.
-    package func doubt() -> CoterieError? {
-        guard owners.values.contains(where: { !$0.isDirectory }) else {
-            return CoterieError(
-                doubt: "the job has returned no file for \(path) (write them into $COTERIE_OUT)", code: .failed)
-        }
-        // Without the list of inputs, the other files may be just those.
-        guard inputs.areKnown else { return nil }
-        return otherFilesWarning().map {
-            CoterieError(doubt: $0 + " (choose a folder for its results alone)", code: .failed)
-        }
-    }
+    package var hasReceivedFile: Bool { owners.values.contains { !$0.isDirectory } }
 
     /// A warning if the directory has files that this job did not write, because they could be mistaken for results.
     /// Hidden files and the job's inputs are ignored.
     package func otherFilesWarning() -> String? {
+        // Without the list of inputs, the other files may be just those.
+        guard inputs.areKnown else { return nil }
         var (folders, others, visits): ([String], [String], Int) = ([""], [], 0)
         while let folder = folders.popLast(), visits < OutputFolder.visitLimit {
             for entry in DirectoryEntry.all(in: path + "/" + folder) ?? [] where entry.bytes.first != UInt8(ascii: ".")

@@ -103,7 +103,7 @@ package final class JobResults {
 extension ScatterJob {
     /// Whether warnings about the result become errors. True for a strict job, unless it has failed or was cancelled,
     /// because that outcome is then the error to report.
-    private var refusesDoubts: Bool { spec.strict && (state == .succeeded || state == .partial) }
+    var refusesDoubts: Bool { spec.strict && (state == .succeeded || state == .partial) }
 
     /// The error that replaces a warning about the result in a strict job. Nil if there is no warning, or if it remains
     /// only a warning.
@@ -112,11 +112,15 @@ extension ScatterJob {
         guard let warning, refusesDoubts, isStrictAboutHeaders else { return nil }
         return CoterieError(doubt: warning, code: code)
     }
+}
 
-    /// Checks a folder that has received all files of this job. A strict job gets an error, any other a warning.
-    package func check(_ folder: OutputFolder, on loop: EventLoop) async -> (doubt: CoterieError?, warning: String?) {
-        if refusesDoubts, let doubt = await loop.blocking({ folder.doubt() }) { return (doubt, nil) }
-        return (nil, await loop.blocking { folder.otherFilesWarning() })
+extension JobHandle {
+    /// Checks a folder that has received all files of this job.
+    package func check(_ folder: OutputFolder) async throws(CoterieError) -> (doubt: CoterieError?, warning: String?) {
+        let (hasFile, warning): (Bool, String?) = await loop.blocking {
+            (folder.hasReceivedFile, folder.otherFilesWarning())
+        }
+        return (hasFile ? nil : try await missingFilesError(code: .failed), warning)
     }
 }
 

@@ -22,6 +22,11 @@ struct DirectoryWatch: Sendable {
     /// - Parameter roots: the files and directories to watch, relative to `top`; by default all.
     init(_ top: RawPath, roots: [RawPath] = [RawPath()]) { (self.top, self.roots) = (top, roots) }
 
+    /// Whether a file or folder has a name such as `__pycache__`, `.cache`, `.mypy_cache` or `.eslintcache`.
+    static func isCache(_ name: String) -> Bool {
+        name == pythonCache.text || name.hasPrefix(".") && name.hasSuffix("cache")
+    }
+
     /// The files that were created or written since the last call; the first call returns all files. Cache directories
     /// are skipped. Blocks.
     @discardableResult
@@ -66,8 +71,10 @@ struct DirectoryWatch: Sendable {
 }
 
 extension AttemptFacts {
-    /// Lists as many files as fit into ``leftover``, and counts the rest.
-    mutating func noteDiscarded(_ files: [RawPath]) {
+    /// Lists as many files as fit into ``leftover``, and counts the rest. The caches of tools are no loss, and are
+    /// left out.
+    mutating func noteDiscarded(_ written: [RawPath]) {
+        let files: [RawPath] = written.filter { !$0.text.pathComponents().contains(where: DirectoryWatch.isCache) }
         var (names, room): ([String], Int) = ([], GatherLimits.pathBytes - 32)
         for path in files.map(\.text).sorted() {
             let isPlain: Bool = path.utf8.allSatisfy { $0 >= 32 && $0 != UInt8(ascii: ",") && $0 != UInt8(ascii: "\"") }

@@ -158,10 +158,9 @@ final class ResultReading {
         while let result = try await notes.next(beforeWaiting: delivery.flush) { try await delivery.add(result) }
         try await delivery.flush()
         if notes.releasedCount > 0 { throw removed }
-        let job: ScatterJob = handle.job
         let failure: CoterieError? = await failure()
         if failure == nil { try await notes.merged()?.installFiles(in: folder, isMerge: true, on: handle.loop) }
-        let (doubt, folderWarning) = await job.check(folder, on: handle.loop)
+        let (doubt, folderWarning) = try await handle.check(folder)
         folderWarning.map(onWarning)
         for warning in handle.job.warnings { onWarning(warning) }
         OutputWarnings.missingShards(of: handle.job).map(onWarning)
@@ -194,8 +193,7 @@ final class ResultReading {
         }
         let isPartial: Bool = status.state == .failed && status.succeeded > 0 && status.succeeded < status.total
         var failure = CoterieError(isPartial ? .partial : .failed, text, hint: "retry() runs what is missing")
-        // The error of a job that could not use a source has its own remedy.
-        if handle.job.end.failure?.cause == .sourceUnusable { failure.hint = nil }
+        if handle.job.hasLastingFailure { failure.hint = nil }
         do { try await handle.checkRetry() } catch {
             if error == handle.loss { failure.code = .notFound }
             if error == handle.loss || error.code == .conflict { failure.hint = "retry() is not possible: \(error)" }

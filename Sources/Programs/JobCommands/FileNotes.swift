@@ -41,6 +41,6 @@ struct FileNotes {
         if !mergeList.isEmpty { parts.append("the merge left \(mergeList)") }
         guard !parts.isEmpty else { return nil }
         return parts.joined(separator: ", and ")
-            + "; files in the working directory are not returned (write results into $COTERIE_OUT, and scratch files into ${TMPDIR:-/tmp})"
+            + "; files in the working directory are not returned (write results into $COTERIE_OUT)"
     }
 }

@@ -168,7 +168,7 @@ final class JobFollower {
         if job.state == .failed, job.awaitsSources || job.failures.contains(where: { $0.cause == .cancelled }) {
             (try? await display.client.query(.gather(job.id))).flatMap(GatherReport.withoutCancelled).map(say)
         }
-        if job.state == .failed, job.isSubmitted, job.end.failure?.cause != .sourceUnusable {
+        if job.state == .failed, job.isSubmitted, !job.hasLastingFailure {
             await adviseOnRetry(handle)
         }
         try writeSummary(progress, job)

@@ -97,7 +97,7 @@ final class ResultPrinter {
         // Check whether the output folder has files that are not from this job. That is possible only if this command
         // has delivered the whole result, because an earlier command may otherwise have put files of this job there.
         if let folder = display.folder, start == 0, reader.releasedCount == 0, !display.isUnmerged {
-            (doubt, folderWarning) = await job.check(folder, on: display.loop)
+            (doubt, folderWarning) = try await handle.check(folder)
         }
         if let headerDoubt = job.doubt(about: headerWarning, code: .failed) {
             doubt = headerDoubt
@@ -127,8 +127,8 @@ final class ResultPrinter {
     func warnings(_ job: ScatterJob) -> [String] {
         let missing: String? = missingProgram.map { $0.warning + ($0.count > 1 ? " (\($0.count) such results)" : "") }
         let remedy: String? = missing != nil && job.failures.isEmpty ? GatherReport.shippingHint : nil
-        return [headerWarning, folderWarning, files.warning(job: job.id), missing, remedy].compactMap { $0 }
-            + job.warnings
+        let discarded: String? = job.end.failure?.cause == .noProduct ? nil : files.warning(job: job.id)
+        return [headerWarning, folderWarning, discarded, missing, remedy].compactMap { $0 } + job.warnings
     }
 
     /// What else the user should know beside the job's outcome.

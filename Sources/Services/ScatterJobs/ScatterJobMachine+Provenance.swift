@@ -48,7 +48,7 @@ extension ScatterJob {
     /// Whether a retry can give this ended job the results that it lacks.
     fileprivate var isMendable: Bool {
         isSubmitted && !isDeleted && retryRefusal == nil && state != .succeeded && !hasInheritedFailures
-            && (awaitsSources || end.failure?.cause != .sourceUnusable)
+            && (awaitsSources || !hasLastingFailure)
     }
 }
 

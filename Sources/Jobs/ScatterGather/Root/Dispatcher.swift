@@ -90,6 +90,7 @@ final class Dispatcher {
     func end() async throws(CoterieError) -> JobEnd {
         writer.maySucceed = { [weak self] in
             guard let self, root.plan.state == .succeeded, handle.job.spec.merge == nil else { return false }
+            guard !handle.job.needsProduct || writer.hasOutput else { return false }
             await flushRecords()
             return true
         }

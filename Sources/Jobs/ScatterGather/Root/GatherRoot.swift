@@ -120,6 +120,7 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
             }
             try await merge.finish(&end, writer: writer, within: limit)
         }
+        try await requireProduct(of: handle, at: &end)
         if end.state == .failed, end.failure?.node == options.node, end.failure?.cause != .misalignedAnswers {
             try await leaveFullDisk()
         }
@@ -128,6 +129,21 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
         // as a separate field in the record.
         end.failure = end.failure.map { $0.caused(by: $0.cause) }
         try await handle.send(.finish(epoch: epoch, end))
+    }
+
+    /// Fails a job whose only work was discarded. The stored results decide, so those of the cache and of earlier roots
+    /// count too.
+    private func requireProduct(of handle: JobHandle, at end: inout JobEnd) async throws(CoterieError) {
+        guard handle.job.needsProduct, end.state == .succeeded || end.state == .partial,
+            handle.job.outputBytes + (merge?.facts?.outputBytes ?? 0) == 0
+        else { return }
+        do {
+            guard let files = try await handle.onlyDiscardedFiles(merge: merge?.facts) else { return }
+            (end.state, end.failure) = (.failed, .noProduct(discarding: files))
+        } catch {
+            try handle.checkOpen()
+            (end.state, end.failure) = (.failed, JobEnd(.failed, because: "\(error)").failure)
+        }
     }
 
     /// Fails this root instead of its job if the node's disk is full. The leader then starts the next root elsewhere.

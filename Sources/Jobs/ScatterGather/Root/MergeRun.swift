@@ -14,6 +14,9 @@ final class MergeRun {
     /// Called with the reason if the merge's program was not found, before ``onFailure``.
     var onMissingProgram: ((String) async -> Void)?
 
+    /// Of a merge that has ended.
+    private(set) var facts: AttemptFacts?
+
     private let command: String
     private let handle: JobHandle
     private let node: String
@@ -73,6 +76,7 @@ final class MergeRun {
             return fail("the deadline passed before the merge was done")
         }
         let (facts, body) = try ended.joined(in: scratch)
+        self.facts = facts
         let doubt: String? =
             handle.job.spec.strict && handle.job.isStrictAboutHeaders && ended.outcome == .exited(0)
             ? headerWarning : nil

@@ -71,6 +71,9 @@ final class ResultWriter {
         committed.shards.formUnion(handle.job.timedOut)
     }
 
+    /// False may also mean that the job's record does not show the last commit yet.
+    var hasOutput: Bool { handle.job.outputBytes > 0 || batches.contains { $0.record.outputBytes > 0 } }
+
     func add(_ head: ShardResult, _ body: ResultBuffer, heldBy holder: Holder? = nil, failure: GatherFailure? = nil) {
         notes.add(head, body)
         let isLarge = body.count > ResultBuffer.memoryLimit

@@ -104,18 +104,21 @@ final class SourceFeed {
             return try await upload.finish()
         }
         let listing = try await SourceListing(of: sources, byShard: false)
-        let files: [FileReference] = listing.files(try allItems(of: listing.tree(), beside: shipped))
+        let files: [FileReference] = listing.files(try await allItems(of: listing.tree(), beside: shipped))
         return try await ReferenceWriter(handle, from: listing, epoch: feed.epoch).store(archive: files)
     }
 
-    private func allItems(of tree: ReturnedTree, beside shipped: ShippedPaths) throws(CoterieError) -> [(
+    private func allItems(of tree: ReturnedTree, beside shipped: ShippedPaths) async throws(CoterieError) -> [(
         path: String, item: ReturnedTree.Item
     )] {
         let items: [(path: String, item: ReturnedTree.Item)] = tree.contents(of: "")
         for (path, item) in items { try tree.requireUnique(item, at: path) }
         for job in sources.indices
         where !items.contains(where: { $0.item.origin.job == job && $0.item.kind != .directory }) {
-            try doubt("its source, gather \(sources[job].id), has returned no file (write them into $COTERIE_OUT)")
+            let text: String =
+                "its source, gather \(sources[job].id), has returned no file (write them into $COTERIE_OUT)"
+            // A source that has discarded nothing may just have found nothing.
+            if try await sources[job].onlyDiscardedFiles() == nil { warnings.append(text) } else { try doubt(text) }
         }
         for (path, item) in items { try shipped.requireFree(item.entry(at: path)) }
         return items
@@ -183,7 +186,9 @@ final class SourceFeed {
             isFirst = false
             try await feeder.write(bytes)
         }
-        if isFirst, let text = try await source.unreadFilesWarning() { warnings.append(text) }
+        if isFirst, let text = try await source.unreadFilesWarning() {
+            if handle.job.rules == .checked { try doubt(text) } else { warnings.append(text) }
+        }
         guard let text = output.warning.map({ "in the output of gather \(source.id), \($0)" }) else { return }
         if source.job.isStrictAboutHeaders { try doubt(text) } else { warnings.append(text) }
     }

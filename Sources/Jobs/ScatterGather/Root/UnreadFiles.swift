@@ -7,8 +7,8 @@ extension JobHandle {
     /// The warning for a job that has found no output in this source; nil if the source has returned no files either.
     func unreadFilesWarning() async throws(CoterieError) -> String? {
         let reader = ResultReader(self, follows: false, onlyNotes: true)
-        var hasFiles: Bool = try await reader.merged()?.size(of: .files) ?? 0 > 0
-        while !hasFiles, let result = try await reader.next() { hasFiles = result.size(of: .files) > 0 }
+        var hasFiles: Bool = try await reader.merged()?.hasReturnedFile() ?? false
+        while !hasFiles, let result = try await reader.next() { hasFiles = try await result.hasReturnedFile() }
         guard hasFiles else { return nil }
         return
             "its source, gather \(id), has no output, but has returned files (take them with --each, or add --files PATTERN)"

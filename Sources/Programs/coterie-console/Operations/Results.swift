@@ -88,10 +88,7 @@ extension Call {
             guard parameters.isSet("skipClashes") else { throw clash }
             notes.add(clash.message)
         }
-        if handle.job.spec.strict, size <= TarEntry.end.count {
-            throw CoterieError(
-                doubt: "gather \(name) has returned no file (write them into $COTERIE_OUT)", code: .conflict)
-        }
+        if let error = try await handle.missingFilesError(code: .conflict) { throw error }
         exchange.beginStream(type: Call.binary, bytes: size, headers: notes.headers)
         _ = try await api.readOutputArchive(of: handle) { piece throws(CoterieError) in try await exchange.write(piece)
         }

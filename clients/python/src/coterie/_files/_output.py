@@ -106,16 +106,14 @@ class OutputFolder:
             others = (path for path in paths if path not in self._replacer.inputs and not self._places.is_installed(path))
             yield from (path.relative_to(self._top).as_posix() for path in others)
 
-    def doubt(self) -> str | None:
-        """Why a strict job fails: it has returned no file, or the folder has other files too."""
-        if not self._owners:
-            return f"no file was returned for {self._top} (write them into $COTERIE_OUT)"
-        if not self._replacer.inputs.are_known:  # The other files may be just its inputs.
-            return None
-        return (warning := self.other_files_warning()) and f"{warning} (choose a folder for its results alone)"
+    @property
+    def has_received_file(self) -> bool:
+        return bool(self._owners)
 
     def other_files_warning(self) -> str | None:
         """A warning if the folder has files from before the job other than its inputs, which may be mistaken for its results."""
+        if not self._replacer.inputs.are_known:  # The other files may be just its inputs.
+            return None
         if not (others := sorted(itertools.islice(self._others(), _OTHERS_LIMIT))):
             return None
         count = f"{'at least ' * (len(others) == _OTHERS_LIMIT)}{len(others)} file{'s' * (len(others) > 1)}"

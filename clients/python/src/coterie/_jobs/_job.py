@@ -15,7 +15,7 @@ from .._connection._upload import Upload
 from .._connection._wait_limit import GRACE_SECONDS, GaveUp, WaitLimit
 from .._errors import CoterieError, JobFailed, JobWarning, log, shard_name
 from .._files._archive import StrPath, pack, project_tree
-from .._files._doubts import doubt_error, strictly
+from .._files._doubts import strictly
 from .._files._output import OutputFolder
 from .._files._uploads import Uploads
 from .._job_logs import Checkpoint, LogChunk, PastAttempt, RunningShard
@@ -121,8 +121,8 @@ class Job(Retrier):
         if not failure and (status := self._status(self._transport.patient()))["merge"] is not None:
             folder.install(self._transport.patient().download(f"{self._path}/shards/merge/files")[0], "the merge")
             self._has_read_merge_files = not folder.clash
-        doubt = folder.doubt() if not failure and _is_strict(status) else None
-        if not doubt and (warning := folder.other_files_warning()):
+        doubt = None if failure or folder.has_received_file else self._missing_files_error()
+        if warning := folder.other_files_warning():
             warnings.warn(f"job {self.id}: {warning}", JobWarning, stacklevel=2)
         if folder.clash or doubt:
             self._has_read_shards = self._has_read_merge_files = False
@@ -131,9 +131,17 @@ class Job(Retrier):
         if folder.clash:
             raise folder.clash
         if doubt:
-            raise doubt_error(f"job {self.id}: {doubt}", "failed")
+            raise doubt
         if self._has_read_output:
             self._acknowledge(status)
+
+    def _missing_files_error(self) -> CoterieError | None:
+        """For a job without returned files: the node refuses their archive if the job is strict, and has discarded files."""
+        try:
+            self._transport.patient().download(f"{self._path}/out")
+        except CoterieError as error:
+            return CoterieError("failed", error.message, error.hint) if error.code == "conflict" else error
+        return None
 
     def _inputs(self) -> Uploads:
         return self._uploads or Uploads.of(self._status(self._transport.patient()))
