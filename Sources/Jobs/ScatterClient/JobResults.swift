@@ -105,11 +105,17 @@ extension ScatterJob {
     /// because that outcome is then the error to report.
     var refusesDoubts: Bool { spec.strict && (state == .succeeded || state == .partial) }
 
+    /// Whether this warning about the job's output is an error for a strict reader. If the job has only inherited its
+    /// header, its results need not be that table any more, so it is an error only if lines were removed.
+    package func distrusts(headerWarning warning: String) -> Bool {
+        inheritedHeader.isEmpty || spec.outputHeader != nil || rules == .checked && HeaderFilter.reportsRemoval(warning)
+    }
+
     /// The error that replaces a warning about the result in a strict job. Nil if there is no warning, or if it remains
     /// only a warning.
     /// - Parameter code: `failed` on the command line, `conflict` in the console and the libraries.
     package func doubt(about warning: String?, code: CoterieError.Code) -> CoterieError? {
-        guard let warning, refusesDoubts, isStrictAboutHeaders else { return nil }
+        guard let warning, refusesDoubts, distrusts(headerWarning: warning) else { return nil }
         return CoterieError(doubt: warning, code: code)
     }
 }

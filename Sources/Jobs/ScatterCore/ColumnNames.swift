@@ -46,6 +46,36 @@ struct ColumnNames: Sendable {
         return hasNamedNumbers ? fields : nil
     }
 
+    /// Returns the fields of `other` if it is a script's own header: several different words above rows with as many
+    /// fields. Either all columns have only numbers, as with `mean,sd` above `1.5,0.2`, or one has, and one word is a
+    /// column name of the input, as with `name,score` above `Ann,0.5`. Nil if a column name also occurs in those rows,
+    /// because they may then list a record's fields.
+    func ownNames(in other: [UInt8], above rows: [[UInt8]]) -> [[UInt8]]? {
+        let fields: [[UInt8]] = ColumnNames.fields(of: other)
+        let below: [[[UInt8]]] = rows.map(ColumnNames.fields)
+        guard fields.count > 1, Set(fields).count == fields.count, !below.isEmpty,
+            fields.allSatisfy({ $0.contains(where: ColumnNames.isLetter) && !ColumnNames.isValue($0) }),
+            below.allSatisfy({ $0.count == fields.count && !$0.contains(where: all.contains) })
+        else { return nil }
+        let numeric: Int = fields.indices.count { column in below.allSatisfy { ColumnNames.isValue($0[column]) } }
+        return numeric == fields.count || numeric > 0 && fields.contains(where: all.contains) ? fields : nil
+    }
+
+    func contains(_ row: [UInt8]) -> Bool { all.contains(row) }
+
+    /// Whether the row has a number and none of the column names, as no header has.
+    func isData(_ row: [UInt8]) -> Bool {
+        let fields: [[UInt8]] = ColumnNames.fields(of: row)
+        return fields.contains { ColumnNames.isNumber($0) && $0.contains(where: (48...57).contains) }
+            && !fields.contains(where: all.contains)
+    }
+
+    /// A number in any notation, or what stands for a missing one.
+    private static func isValue(_ field: [UInt8]) -> Bool {
+        let text: String = String(decoding: field, as: UTF8.self).lowercased()
+        return isNumber(field) || Double(text) != nil || ["na", "n/a", "null", "none"].contains(text)
+    }
+
     private static func isNumber(_ field: [UInt8]) -> Bool {
         !field.isEmpty && field.allSatisfy("0123456789+-.:/ ".utf8.contains)
     }

@@ -11,11 +11,14 @@ public struct HeaderFilter: Sendable {
         var terminatorBytes: Int
     }
 
+    private static let removal: String = " was removed as a repeated header from "
+
     private let input: [UInt8]
     private let inputLines: [[UInt8]]
     private let columns: ColumnNames
     private let statedLines: Int?
-    private var first: (header: Header?, line: [UInt8])?
+    private let isChecked: Bool
+    private var first: (header: Header?, line: [UInt8], terminatorBytes: Int)?
     /// Counts the results after the first: those whose header was dropped, those with a different header that was kept,
     /// and those without a header.
     private var counts: (dropped: Int, keptHeaders: Int, others: Int) = (0, 0, 0)
@@ -23,12 +26,16 @@ public struct HeaderFilter: Sendable {
     private var hasSecondLine: Bool = false
     /// Whether a result has its header, a single column name, again further down. The name may then be data throughout.
     private var hasNameAsData: Bool = false
+    /// Whether a result without a header has its first line again further down, which shows that line to be data.
+    private var hasRecurringLine: Bool = false
 
     /// Nil if no result can have a header.
     /// - Parameters:
     ///   - inputHeader: empty if the input has none.
     ///   - statedLines: the number of header lines in each result, if the user has stated it (`outputHeader`).
-    public init?(inputHeader: [UInt8], statedLines: Int?) {
+    ///   - isChecked: whether the job has ``JobRules/checked``. A ``warning`` fails such a job, so more of the results'
+    ///     content is used to tell headers from data.
+    public init?(inputHeader: [UInt8], statedLines: Int?, isChecked: Bool) {
         guard statedLines.map({ $0 > 0 }) ?? !inputHeader.isEmpty else { return nil }
         var (lines, offset): ([[UInt8]], Int) = ([], 0)
         while let line = HeaderFilter.row(of: inputHeader, at: offset) {
@@ -36,6 +43,7 @@ public struct HeaderFilter: Sendable {
             offset = line.end
         }
         (input, inputLines, self.statedLines) = (inputHeader, lines, statedLines)
+        self.isChecked = isChecked
         columns = ColumnNames(row: lines.last ?? [])
     }
 
@@ -49,10 +57,19 @@ public struct HeaderFilter: Sendable {
         if !isWhole, header?.end == result.count { header = nil }
         hasSecondLine = hasSecondLine || line.end < result.count
         if statedLines == nil, !hasNameAsData, header?.identity.count == 1 {
-            hasNameAsData = HeaderFilter.recurs(line, in: result)
+            hasNameAsData =
+                HeaderFilter.recurs(line, in: result)
+                || isChecked && HeaderFilter.row(of: result, at: line.end).map { columns.contains($0.text) } == true
+        }
+        if isChecked, header == nil, haveEqualFirstLines, !hasRecurringLine {
+            hasRecurringLine = HeaderFilter.recurs(line, in: result)
+        }
+        if var header, awaitsEvidence(for: line.text), let terminatorBytes = first?.terminatorBytes {
+            header.terminatorBytes = terminatorBytes
+            first?.header = header
         }
         guard let first else {
-            first = (header, line.text)
+            first = (header, line.text, line.terminatorBytes)
             return 0
         }
         haveEqualFirstLines = haveEqualFirstLines && line.text == first.line
@@ -67,6 +84,14 @@ public struct HeaderFilter: Sendable {
         return header.end - header.terminatorBytes
     }
 
+    /// Whether the only result so far begins with this line, and had no rows to show that it is a header.
+    private func awaitsEvidence(for line: [UInt8]) -> Bool {
+        isChecked && first?.header == nil && first?.line == line && counts == (0, 0, 0)
+    }
+
+    /// Whether a ``warning`` says that lines were removed. Otherwise the output has all that the shards printed.
+    public static func reportsRemoval(_ warning: String) -> Bool { warning.contains(removal) }
+
     /// Why the output so far may have too many or too few headers.
     public var warning: String? {
         guard let first else { return nil }
@@ -79,16 +104,17 @@ public struct HeaderFilter: Sendable {
         }
         let remedy: String = "state the number of header lines with --output-header N, or keep all lines with 0"
         if counts.dropped > 0, kept > 0 {
-            return "\(line) was removed as a repeated header from \(counts.dropped) of the results, "
+            return "\(line)\(HeaderFilter.removal)\(counts.dropped) of the results, "
                 + "but \(kept) begin otherwise; \(remedy)"
         }
         if counts.dropped > 0, hasNameAsData {
-            return "\(line) was removed as a repeated header from \(counts.dropped) of the results, "
-                + "but also occurs among their rows; \(remedy)"
+            return "\(line)\(HeaderFilter.removal)\(counts.dropped) of the results, "
+                + "but a column name also occurs among their rows; \(remedy)"
         }
         if counts.keptHeaders > 0 { return "the results begin with different headers, which were all kept; \(remedy)" }
         let hasWords: Bool = first.line.contains(where: ColumnNames.isLetter)
         guard counts.others > 0, haveEqualFirstLines, hasSecondLine, hasWords else { return nil }
+        if isChecked, hasRecurringLine || columns.isData(first.line) { return nil }
         return "all \(kept + 1) results begin with \(line), which was kept and may be a repeated header; \(remedy)"
     }
 
@@ -138,7 +164,10 @@ public struct HeaderFilter: Sendable {
             below.append(next.text)
             offset = next.end
         }
-        return columns.names(in: row.text, above: below)
+        if let names = columns.names(in: row.text, above: below) { return names }
+        // A script prints the same header for every shard. A similar row that differs from the first result's is data.
+        guard isChecked, first == nil || awaitsEvidence(for: row.text) else { return nil }
+        return columns.ownNames(in: row.text, above: below)
     }
 
     /// Whether a later line of the result equals its first one.

@@ -29,10 +29,6 @@ extension ScatterJob {
     /// The header whose column names may be repeated in the results.
     public var tableHeader: Blob? { header.first ?? inheritedHeader.first }
 
-    /// Whether an uncertain header in the results is an error under `strict`. It is not if the job has only inherited
-    /// the header, because its results need not be that table any more.
-    public var isStrictAboutHeaders: Bool { inheritedHeader.isEmpty || spec.outputHeader != nil }
-
     mutating func take(inheritedHeader blobs: [Blob]) -> SchedulingResult {
         guard inheritedHeader.isEmpty, !isOpen else { return .unchanged }
         guard chain.isEach, blobs.count == 1, blobs.allSatisfy(\.isValid) else { return invalid("header of a source") }

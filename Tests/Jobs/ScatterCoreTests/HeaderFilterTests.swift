@@ -2,8 +2,8 @@
 import ScatterCore
 import Testing
 
-private func joined(_ header: String, _ results: [String], stated: Int? = nil) -> (text: String, warning: String?) {
-    var filter = HeaderFilter(inputHeader: Array(header.utf8), statedLines: stated)
+private func joined(_ header: String, _ results: [String], stated: Int? = nil, isChecked: Bool = false) -> (text: String, warning: String?) {
+    var filter = HeaderFilter(inputHeader: Array(header.utf8), statedLines: stated, isChecked: isChecked)
     let output = results.map { Array($0.utf8) }.flatMap {
         $0.dropFirst(filter?.repeatedBytes(atStartOf: $0, isWhole: true) ?? 0)
     }
@@ -51,6 +51,31 @@ private func joined(_ header: String, _ results: [String], stated: Int? = nil) -
         for result in ["id,abc\nrows,5\n", "id,abc\nid,xyz\n", "id,abc\n5\n", "id,abc\n"] {
             #expect(joined("id;note\n", [result, result]).text == result + result)
         }
+    }
+
+    @Test(arguments: [("name,score\n", "Ann,0.5\n"), ("mean\tsd\n", "1e-05\tNA\n"), ("id,length\n", "1,17\n")])
+    func aCheckedJobHasAScriptsOwnHeaderOnce(header: String, row: String) {
+        for results in [[header + row, header, header + row], [header, "", header + row, header + row]] {
+            #expect(joined("id,name\n", results, isChecked: true) == (header + row + row, nil))
+        }
+    }
+
+    @Test(arguments: [
+        ["DE\nFR\n", "DE\nUS\nDE\n"], ["AT,5\nDE,7\n", "AT,5\nDE,9\n"], ["name,Ann\nrows,5\n", "name,Bob\nrows,7\n"],
+    ])
+    func aCheckedJobKeepsEvidentDataWithoutADoubt(results: [String]) {
+        #expect(joined("id,name\n", results, isChecked: true) == (results.joined(), nil))
+    }
+
+    @Test(arguments: ["total\n5\n", "word,count\nthe,5\n", "name,Ann\nid,5\n", "NA,NA\n1,2\n"])
+    func aCheckedJobDoubtsWhatCouldBeEither(result: String) {
+        let output = joined("id,name\n", [result, result], isChecked: true)
+        #expect(output.text == result + result && output.warning?.contains("--output-header") == true)
+    }
+
+    @Test func aCheckedJobDoubtsAListOfColumnNames() {
+        let warning = joined("id,name\n", ["id\nname\n", "id\nname\n"], isChecked: true).warning
+        #expect(warning.map(HeaderFilter.reportsRemoval) == true)
     }
 
     @Test func unusualLineEndsAndQuotes() {

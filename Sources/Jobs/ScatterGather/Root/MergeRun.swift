@@ -77,10 +77,11 @@ final class MergeRun {
         }
         let (facts, body) = try ended.joined(in: scratch)
         self.facts = facts
-        let doubt: String? =
-            handle.job.spec.strict && handle.job.isStrictAboutHeaders && ended.outcome == .exited(0)
-            ? headerWarning : nil
-        if let doubt { return fail("the merge got uncertain input: \(CoterieError(doubt: doubt))") }
+        if let doubt = headerWarning, handle.job.spec.strict, handle.job.distrusts(headerWarning: doubt),
+            ended.outcome == .exited(0)
+        {
+            return fail("the merge got uncertain input: \(CoterieError(doubt: doubt))")
+        }
         let isDone = ended.outcome == .exited(0)
         let head = ShardResult(
             shard: 0, state: isDone ? .done : .failed, node: node, attempts: 1, label: "",

@@ -190,7 +190,7 @@ final class SourceFeed {
             if handle.job.rules == .checked { try doubt(text) } else { warnings.append(text) }
         }
         guard let text = output.warning.map({ "in the output of gather \(source.id), \($0)" }) else { return }
-        if source.job.isStrictAboutHeaders { try doubt(text) } else { warnings.append(text) }
+        if source.job.distrusts(headerWarning: text) { try doubt(text) } else { warnings.append(text) }
     }
 
     /// The files or folders that match the job's patterns. Throws if one of them cannot be a shard.
