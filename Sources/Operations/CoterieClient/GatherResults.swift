@@ -193,6 +193,9 @@ final class ResultReading {
         }
         let isPartial: Bool = status.state == .failed && status.succeeded > 0 && status.succeeded < status.total
         var failure = CoterieError(isPartial ? .partial : .failed, text, hint: "retry() runs what is missing")
+        if case let limits = handle.job.raisedLimits, !limits.isEmpty {
+            failure.hint = "retry() runs what is missing; raise its limits, as with \(limits.joined(separator: " "))"
+        }
         if handle.job.hasLastingFailure { failure.hint = nil }
         do { try await handle.checkRetry() } catch {
             if error == handle.loss { failure.code = .notFound }

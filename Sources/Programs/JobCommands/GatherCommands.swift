@@ -253,9 +253,8 @@ extension GatherText {
             details = await GatherReport.details(of: handle)
             handle.close()
         }
-        let isEach: Bool = gather.list("sources").contains { $0["use"] == "each" }
         let withheld: String? = GatherReport.withheldNote(gather)
-        for text in GatherReport.failures(failures, id: id, details: details, isEach: isEach, withheldNote: withheld) {
+        for text in GatherReport.failures(failures, id: id, details: details, withheldNote: withheld) {
             writeError("coterie: \(text)")
         }
         if let advice = GatherReport.withoutCancelled(gather) { writeError("coterie: " + advice) }

@@ -50,14 +50,13 @@ enum GatherReport {
     /// The messages at the end of a job; none if every shard succeeded. Each text begins with the event, and indented
     /// lines follow.
     static func end(
-        _ end: GatherEnd, id: String, details: [Int: Details] = [:], setupOutput: String = "", isEach: Bool = false
-    )
-        -> [String]
-    {
+        _ end: GatherEnd, id: String, details: [Int: Details] = [:], setupOutput: String = "",
+        equal: EqualFailures? = nil
+    ) -> [String] {
         let counts = end.progress
         switch end.state {
         case .running, .succeeded: return []
-        case .cancelled: return ["gather \(id) was cancelled"] + failures(counts.failures, id: id, details: details)
+        case .cancelled: return ["gather \(id) was cancelled"] + failures(counts.failures, id: id, details: details, equal: equal)
         case .partial, .failed:
             var texts: [String] = []
             let parts = [
@@ -66,7 +65,7 @@ enum GatherReport {
             ]
             let rest = parts.filter { $0.0 > 0 }.map { "\($0.0) \($0.1)" }.joined(separator: ", ")
             if !rest.isEmpty { texts.append("\(counts.successful) of \(counts.total) shards succeeded, \(rest)") }
-            return texts + failures(counts.failures, id: id, details: details, setupOutput: setupOutput, isEach: isEach)
+            return texts + failures(counts.failures, id: id, details: details, setupOutput: setupOutput, equal: equal)
         }
     }
 
@@ -76,15 +75,19 @@ enum GatherReport {
             ? "standard error is only for the job's owner, and for the permission pods" : nil
     }
 
-    /// The first failures, each with the last lines of its command's standard error and output.
+    /// The first failures, each with the last lines of its command's standard error and output, and with the other
+    /// shards that have failed in the same way.
+    /// - Parameter equal: all failed shards, if their results have been read, and their standard error printed.
     static func failures(
         _ failures: [GatherFailure], id: String, details: [Int: Details] = [:], setupOutput: String = "",
-        isEach: Bool = false, withheldNote: String? = nil
+        equal: EqualFailures? = nil, withheldNote: String? = nil
     ) -> [String] {
         var seen: Set<String> = []
         var texts: [String] = []
-        var isCut = failures.count > told
-        for failure in failures.prefix(told) {
+        var isCut: Bool = false
+        var shown: ShardSet = ShardSet()
+        let all: EqualFailures = equal ?? EqualFailures(failures, details: details)
+        for failure in failures.prefix(told) where failure.shard.map(shown.contains) != true {
             let known: Details? = failure.shard.flatMap { details[$0] }
             var text = failure.summary(label: known?.head.label ?? "")
             let last = failure.lastLines
@@ -99,8 +102,16 @@ enum GatherReport {
                 text += "\n  the end of its standard output:" + output.suffix(2 * lines).map { "\n    " + $0 }.joined()
                 isCut = isCut || output.count > 2 * lines
             }
+            if let shard = failure.shard, let group = all.group(of: shard) {
+                shown.formUnion(group.shards)
+                text += group.others(than: shard).map { "\n  " + $0 } ?? ""
+            }
             texts.append(text)
         }
+        for group in equal?.groups ?? [] where group.hasStandardError && !shown.contains(group.first.shard) {
+            if let others = group.others(than: group.first.shard) { texts.append("\(group.first.name) failed; \(others)") }
+        }
+        isCut = isCut || failures.dropFirst(told).contains { $0.shard.map(shown.contains) != true }
         // The advice below depends on standard error.
         if let withheldNote { return texts + [withheldNote] }
         if details.values.contains(where: \.hasFiles) {
@@ -113,11 +124,7 @@ enum GatherReport {
         {
             texts.append("if exit code 1 is normal for this command, as for grep without a match, add --ok-exit 0,1")
         }
-        // With `--each`, the leaf lists the source's files. Shipping a missing one would skip the source's work on it.
-        if failures.contains(where: {
-            !LoaderError.isReported(in: $0.standardError)
-                && ($0.cause == .exited(127) || !isEach && $0.standardError.contains("No such file or directory"))
-        }) {
+        if failures.contains(where: { $0.cause == .exited(127) && !LoaderError.isReported(in: $0.standardError) }) {
             texts.append(shippingHint)
         }
         if failures.contains(where: { $0.standardError.contains("ModuleNotFoundError: ") }) {

@@ -163,8 +163,9 @@ final class JobFollower {
         func applies(_ text: String) -> Bool { !needsBash && job.spec.here == nil || text != GatherReport.shippingHint }
         printer.warnings(job).filter { applies($0) && !checkpointNotices.hasShown($0) }.forEach(writeWarning)
         let report: [String] = GatherReport.end(
-            end, id: job.id, details: details, setupOutput: job.end.setupOutput, isEach: job.chain.isEach)
+            end, id: job.id, details: details, setupOutput: job.end.setupOutput, equal: printer.equalFailures)
         (report + printer.hints(job)).filter(applies).forEach(say)
+        UnshippedFile.advice(for: job, labels: details.values.map(\.head.label)) { fileStatus($0) != nil }.map(say)
         if job.state == .failed, job.awaitsSources || job.failures.contains(where: { $0.cause == .cancelled }) {
             (try? await display.client.query(.gather(job.id))).flatMap(GatherReport.withoutCancelled).map(say)
         }
@@ -189,19 +190,17 @@ final class JobFollower {
         }
         guard !handle.job.hasInheritedFailures else {
             return say(
-                "some shards have failed in an earlier stage: correct that, and \(ScatterJobMachine.rerunAdvice)")
+                "some shards have failed in an earlier stage: correct that, and \(ScatterJobMachine.rerunAdvice); "
+                    + ScatterJobMachine.keepGoingAdvice)
         }
         let out: String = display.flags.out.map { " --out " + shellQuoted($0) } ?? ""
-        let limit = Int(clamping: handle.job.spec.resources.memoryBytes)
-        let lacksMemory: Bool =
-            limit > 0 && handle.job.failures.contains { $0.cause == .outOfMemory }
-        let memory: String = lacksMemory ? " --memory \(2 * max(1, limit >> 20))MiB" : ""
+        let limits: String = handle.job.raisedLimits.map { " " + $0 }.joined()
         // A retry cannot get corrected data from the sources, and the cache keeps the finished shards anyway.
         let hasSourceData: Bool = handle.job.chain.input != nil || !handle.job.chain.files.isEmpty
-        if hasSourceData, handle.job.spec.cache, !lacksMemory {
+        if hasSourceData, handle.job.spec.cache, limits.isEmpty {
             return say("correct that, and \(ScatterJobMachine.rerunAdvice)")
         }
-        say("finished shards are kept; run the rest with: coterie gather retry \(handle.id)\(memory)\(out)")
+        say("finished shards are kept; run the rest with: coterie gather retry \(handle.id)\(limits)\(out)")
         if (try? await handle.checkpoints().shards.contains { $0.stored != nil }) == true {
             say("they continue from their checkpoints; if those are the cause, add --checkpoints drop")
         }

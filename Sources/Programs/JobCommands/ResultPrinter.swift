@@ -21,6 +21,7 @@ final class ResultPrinter {
     /// A problem with the output that fails a job with `--strict`, even though its whole result was delivered. Without
     /// `--strict`, the same problem is only a warning.
     private(set) var doubt: CoterieError?
+    private(set) var equalFailures: EqualFailures = EqualFailures()
 
     private let display: JobDisplay
     private let line: ProgressLine
@@ -33,6 +34,8 @@ final class ResultPrinter {
     private var isWidened = false
     private var isStopped = false
     private var failuresSeen = 0
+    /// Whether a report follows that lists the shards whose standard error was left out as a repeat.
+    private var foldsFailures: Bool = false
     private var headerWarning: String?
     private var folderWarning: String?
     private var files = FileNotes()
@@ -63,6 +66,7 @@ final class ResultPrinter {
             line.report("scatter: continuing after \(place); for all of it: coterie gather result \(handle.id)")
         }
         position = (start, start)
+        foldsFailures = display.follows || handle.job.state.isTerminal
         await display.protectInputs(of: handle)
         let results = JobResults(handle, from: start, follows: display.follows, onlyNotes: isMerged)
         let reader = results.reader
@@ -180,9 +184,16 @@ final class ResultPrinter {
 
     func showNotes(of result: StoredResult) async throws(CoterieError) {
         let head = result.head
-        if head.state != .done { failuresSeen += 1 }
-        if head.facts.errorBytes > 0 {
-            let text = try await result.standardError()
+        let text: [UInt8] = head.facts.errorBytes > 0 ? try await result.standardError() : []
+        var isRepeat: Bool = false
+        if head.state != .done {
+            failuresSeen += 1
+            let output: String = await result.failedOutputText()
+            let isNew: Bool = equalFailures.add(
+                head.shard, label: head.label, error: head.error, standardError: text, output: output)
+            isRepeat = !isNew && foldsFailures
+        }
+        if !text.isEmpty, !isRepeat {
             // Avoid printing standard error twice. The final report quotes it for the first few failed shards, so it is
             // skipped here for those, unless it is too long to be quoted in full.
             let isInReport =

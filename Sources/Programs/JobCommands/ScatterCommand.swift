@@ -32,6 +32,9 @@ package struct ScatterCommand: ParsableCommand {
             coterie scatter --grid lr=0.1,0.01 --grid seed=1..5 --workdir . --leaf 'python3 train.py $lr $seed' --detach
             echo 'free software' | coterie scatter --to search --deadline 200ms
             """)
+    private static let leafAdvice: String =
+        #"give the command as one quoted word after --leaf, as in: --files '*.txt' --leaf 'wc -l "$1"'"#
+
     @OptionGroup var command: LeafFlags
     @Option(
         help: ArgumentHelp(
@@ -45,10 +48,15 @@ package struct ScatterCommand: ParsableCommand {
     @OptionGroup var output: ResultFlags
     @OptionGroup var submission: SubmissionFlags
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
+    /// Accepted only for a useful refusal, because other tools take the command in this place.
+    @Argument(help: .private) var strayWords: [String] = []
 
     package init() {}
 
     package func run() throws {
+        if let word = strayWords.first {
+            throw CoterieError(.badInput, "scatter: unexpected argument \(word.debugDescription)", hint: Self.leafAdvice)
+        }
         for warning in try ignoredFlags(in: Invocation.options.rest) { writeWarning(warning) }
         if let to { return try StandingRequests(to: to, self).run() }
         var options = try JobOptions(flags: [command, flags, source, records, shipped, output, submission])
@@ -56,7 +64,7 @@ package struct ScatterCommand: ParsableCommand {
             options.fromFiles = source.files
             options.hasShardFiles = false
         }
-        guard options.leaf != nil else { throw CoterieError(.badInput, "scatter: --leaf or --to is needed") }
+        guard options.leaf != nil else { throw CoterieError(.badInput, "scatter: there is no command to run", hint: Self.leafAdvice) }
         let warnings: [String] = try options.check()
         let spec: ScatterGatherSpec = try options.spec(id: String(hexadecimal(.random(in: 0 ... .max)).prefix(10)))
         let id: String = spec.name

@@ -35,6 +35,15 @@ def shard_name(failure: dict[str, Any]) -> str:
     return f"shard {failure['shard']}" + (f" ({failure['input']})" if failure.get("input") else "")
 
 
+def _equal_failures(failures: list[dict[str, Any]], outputs: dict[int | None, str]) -> list[list[dict[str, Any]]]:
+    """Groups the shards that have failed in the same way."""
+    groups: dict[object, list[dict[str, Any]]] = {}
+    for failure in failures:
+        key = (failure["shard"] is None, failure["error"], failure.get("stderr") or "", outputs.get(failure["shard"]) or "")
+        groups.setdefault(key, []).append(failure)
+    return list(groups.values())
+
+
 class JobFailed(CoterieError):
     """A job failed or was cancelled. `status` is its document."""
 
@@ -42,12 +51,15 @@ class JobFailed(CoterieError):
 
     def __init__(self, status: dict[str, Any], outputs: dict[int | None, str] | None = None) -> None:
         lines = [f"job {status['id']} {'was cancelled' if status['state'] == 'cancelled' else 'failed'}"]
-        for failure in status["failures"][:3]:
+        for failure, *others in _equal_failures(status["failures"], outputs or {})[:3]:
             shard = "" if failure["shard"] is None else f"{shard_name(failure)}: "
             node = f" (on {failure['node']})" if failure["node"] else ""
             lines += [f"{shard}{failure['error']}{node}", textwrap.indent((failure.get("stderr") or "").rstrip(), "    ")]
             if output := (outputs or {}).get(failure["shard"]):
                 lines += ["  the end of its standard output:", textwrap.indent(output, "    ")]
+            if others:
+                names = [shard_name(other).removeprefix("shard ") for other in others[:7]] + ["…"] * (len(others) > 7)
+                lines.append(f"  the same for {len(others)} more shard{'s' * (len(others) > 1)}: {', '.join(names)}")
         if commands := status.get("withoutCancelledShards"):
             lines.append(f"to go on without the cancelled or failed shards: {'; '.join(commands)}")
         super().__init__("failed", "\n".join(filter(None, lines)))
