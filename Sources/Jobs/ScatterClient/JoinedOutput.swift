@@ -11,7 +11,8 @@ public struct JoinedOutput {
         if handle.job.spec.outputHeader == nil, let blob = handle.job.tableHeader {
             header = try await handle.fetch(blob)
         }
-        filter = HeaderFilter(inputHeader: header, statedLines: handle.job.spec.outputHeader, isChecked: handle.job.rules == .checked)
+        filter = HeaderFilter(
+            inputHeader: header, statedLines: handle.job.spec.outputHeader, isChecked: handle.job.rules == .checked)
     }
 
     /// Why the output so far may have too many or too few headers.

@@ -55,7 +55,7 @@ struct ColumnNames: Sendable {
         let below: [[[UInt8]]] = rows.map(ColumnNames.fields)
         guard fields.count > 1, Set(fields).count == fields.count, !below.isEmpty,
             fields.allSatisfy({ $0.contains(where: ColumnNames.isLetter) && !ColumnNames.isValue($0) }),
-            below.allSatisfy({ $0.count == fields.count && !$0.contains(where: all.contains) })
+            below.allSatisfy({ $0.count == fields.count && all.isDisjoint(with: $0) })
         else { return nil }
         let numeric: Int = fields.indices.count { column in below.allSatisfy { ColumnNames.isValue($0[column]) } }
         return numeric == fields.count || numeric > 0 && fields.contains(where: all.contains) ? fields : nil

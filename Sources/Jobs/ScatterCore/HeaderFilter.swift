@@ -75,6 +75,12 @@ public struct HeaderFilter: Sendable {
         haveEqualFirstLines = haveEqualFirstLines && line.text == first.line
         guard let header, let known = first.header, header.identity == known.identity else {
             if header == nil { counts.others += 1 } else { counts.keptHeaders += 1 }
+            // A row that only its context made a header is data after all, if the next result lacks it.
+            if isChecked, statedLines == nil, counts == (0, 0, 1), columns.names(in: first.line) == nil,
+                first.header?.identity == ColumnNames.fields(of: first.line)
+            {
+                self.first?.header = nil
+            }
             return 0
         }
         counts.dropped += 1

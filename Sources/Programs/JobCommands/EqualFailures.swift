@@ -40,13 +40,14 @@ struct EqualFailures {
 
     init() {}
 
-    /// For a client that has not read the results. The job's record has only the first failures.
+    /// For a client that has not read the results. The job's record has only the first failures, and may cut
+    /// equal texts to different lengths, so only their ends are compared.
     init(_ failures: [GatherFailure], details: [Int: GatherReport.Details]) {
         for failure in failures {
             guard let shard = failure.shard else { continue }
             add(
                 shard, label: details[shard]?.head.label ?? "", error: failure.error,
-                standardError: Array(failure.standardError.utf8), output: details[shard]?.output ?? "")
+                standardError: Array(failure.standardError.utf8.suffix(400)), output: details[shard]?.output ?? "")
         }
     }
 

@@ -56,7 +56,8 @@ enum GatherReport {
         let counts = end.progress
         switch end.state {
         case .running, .succeeded: return []
-        case .cancelled: return ["gather \(id) was cancelled"] + failures(counts.failures, id: id, details: details, equal: equal)
+        case .cancelled:
+            return ["gather \(id) was cancelled"] + failures(counts.failures, id: id, details: details, equal: equal)
         case .partial, .failed:
             var texts: [String] = []
             let parts = [
@@ -109,7 +110,9 @@ enum GatherReport {
             texts.append(text)
         }
         for group in equal?.groups ?? [] where group.hasStandardError && !shown.contains(group.first.shard) {
-            if let others = group.others(than: group.first.shard) { texts.append("\(group.first.name) failed; \(others)") }
+            if let others = group.others(than: group.first.shard) {
+                texts.append("\(group.first.name) failed; \(others)")
+            }
         }
         isCut = isCut || failures.dropFirst(told).contains { $0.shard.map(shown.contains) != true }
         // The advice below depends on standard error.

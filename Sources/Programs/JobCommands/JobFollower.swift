@@ -165,7 +165,7 @@ final class JobFollower {
         let report: [String] = GatherReport.end(
             end, id: job.id, details: details, setupOutput: job.end.setupOutput, equal: printer.equalFailures)
         (report + printer.hints(job)).filter(applies).forEach(say)
-        UnshippedFile.advice(for: job, labels: details.values.map(\.head.label)) { fileStatus($0) != nil }.map(say)
+        UnshippedFile.advice(for: job, labels: details.values.map(\.head.label)) { access($0, F_OK) == 0 }.map(say)
         if job.state == .failed, job.awaitsSources || job.failures.contains(where: { $0.cause == .cancelled }) {
             (try? await display.client.query(.gather(job.id))).flatMap(GatherReport.withoutCancelled).map(say)
         }

@@ -55,7 +55,8 @@ package struct ScatterCommand: ParsableCommand {
 
     package func run() throws {
         if let word = strayWords.first {
-            throw CoterieError(.badInput, "scatter: unexpected argument \(word.debugDescription)", hint: Self.leafAdvice)
+            throw CoterieError(
+                .badInput, "scatter: unexpected argument \(word.debugDescription)", hint: Self.leafAdvice)
         }
         for warning in try ignoredFlags(in: Invocation.options.rest) { writeWarning(warning) }
         if let to { return try StandingRequests(to: to, self).run() }
@@ -64,7 +65,9 @@ package struct ScatterCommand: ParsableCommand {
             options.fromFiles = source.files
             options.hasShardFiles = false
         }
-        guard options.leaf != nil else { throw CoterieError(.badInput, "scatter: there is no command to run", hint: Self.leafAdvice) }
+        guard options.leaf != nil else {
+            throw CoterieError(.badInput, "scatter: there is no command to run", hint: Self.leafAdvice)
+        }
         let warnings: [String] = try options.check()
         let spec: ScatterGatherSpec = try options.spec(id: String(hexadecimal(.random(in: 0 ... .max)).prefix(10)))
         let id: String = spec.name

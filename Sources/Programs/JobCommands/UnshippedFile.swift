@@ -1,5 +1,6 @@
 // Finds a file that a failed command has missed although the client has it, so that the job probably should ship it.
 import Model
+import ScatterCore
 import ScatterJobs
 
 enum UnshippedFile {
@@ -19,7 +20,7 @@ enum UnshippedFile {
     /// The words that may be a missing path. Programs put their own name first.
     private static func paths(missedIn standardError: String) -> [String] {
         let lines: [Substring] = standardError.split(separator: "\n").filter {
-            $0.contains("No such file") && !$0.contains("error while loading shared libraries")
+            $0.contains("No such file") && !LoaderError.isReported(in: String($0))
         }
         return lines.flatMap { line -> [String] in
             let rest: Substring = line.drop { $0 != ":" }

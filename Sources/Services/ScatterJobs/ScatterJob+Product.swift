@@ -22,7 +22,8 @@ extension GatherFailure {
     public static func noProduct(discarding files: String) -> GatherFailure {
         GatherFailure(
             shard: nil, node: "", attempts: 1,
-            error: "the job has no output and has returned no file, and the files that it changed or created were discarded "
+            error:
+                "the job has no output and has returned no file, and the files that it changed or created were discarded "
                 + #"(write results into $COTERIE_OUT, as in: gzip -c "$1" > "$COTERIE_OUT/${1##*/}.gz"; "#
                 + "if they are only scratch files, let the command remove them)",
             standardError: files, cause: .noProduct)

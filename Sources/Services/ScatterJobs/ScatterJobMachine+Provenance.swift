@@ -197,7 +197,9 @@ extension ScatterJobMachine {
                 guard let error = blocker(of: stage, among: [named]) else { continue }
                 let source: ScatterJob? = self.job(withKey: named.key)
                 obstacles.append(
-                    Obstacle(named: named, source: source, stage: stage.id, isStrict: stage.rules == .pipefail, error: error))
+                    Obstacle(
+                        named: named, source: source, stage: stage.id, isStrict: stage.rules == .pipefail, error: error)
+                )
                 if let source, source.awaitsSources, seen.insert(named.key).inserted { stages.append(source) }
             }
         }

@@ -2,7 +2,9 @@
 import ScatterCore
 import Testing
 
-private func joined(_ header: String, _ results: [String], stated: Int? = nil, isChecked: Bool = false) -> (text: String, warning: String?) {
+private func joined(_ header: String, _ results: [String], stated: Int? = nil, isChecked: Bool = false) -> (
+    text: String, warning: String?
+) {
     var filter = HeaderFilter(inputHeader: Array(header.utf8), statedLines: stated, isChecked: isChecked)
     let output = results.map { Array($0.utf8) }.flatMap {
         $0.dropFirst(filter?.repeatedBytes(atStartOf: $0, isWhole: true) ?? 0)
@@ -61,7 +63,7 @@ private func joined(_ header: String, _ results: [String], stated: Int? = nil, i
     }
 
     @Test(arguments: [
-        ["DE\nFR\n", "DE\nUS\nDE\n"], ["AT,5\nDE,7\n", "AT,5\nDE,9\n"], ["name,Ann\nrows,5\n", "name,Bob\nrows,7\n"],
+        ["DE\nFR\n", "DE\nUS\nDE\n"], ["AT,5\nDE,7\n", "AT,5\nDE,9\n"], ["name,Ann\nrows,5\n", "name,Bob\nrows,7\n", "name,Ann\nrows,2\n"],
     ])
     func aCheckedJobKeepsEvidentDataWithoutADoubt(results: [String]) {
         #expect(joined("id,name\n", results, isChecked: true) == (results.joined(), nil))

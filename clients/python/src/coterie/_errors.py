@@ -36,10 +36,10 @@ def shard_name(failure: dict[str, Any]) -> str:
 
 
 def _equal_failures(failures: list[dict[str, Any]], outputs: dict[int | None, str]) -> list[list[dict[str, Any]]]:
-    """Groups the shards that have failed in the same way."""
+    """Groups the shards that have failed in the same way. The document may cut equal texts to different lengths."""
     groups: dict[object, list[dict[str, Any]]] = {}
     for failure in failures:
-        key = (failure["shard"] is None, failure["error"], failure.get("stderr") or "", outputs.get(failure["shard"]) or "")
+        key = (failure["shard"] is None, failure["error"], (failure.get("stderr") or "")[-400:], outputs.get(failure["shard"]) or "")
         groups.setdefault(key, []).append(failure)
     return list(groups.values())
 
