@@ -58,7 +58,7 @@ struct ColumnNames: Sendable {
             below.allSatisfy({ $0.count == fields.count && all.isDisjoint(with: $0) })
         else { return nil }
         let numeric: Int = fields.indices.count { column in below.allSatisfy { ColumnNames.isValue($0[column]) } }
-        return numeric == fields.count || numeric > 0 && fields.contains(where: all.contains) ? fields : nil
+        return numeric == fields.count || numeric > 0 && !all.isDisjoint(with: fields) ? fields : nil
     }
 
     func contains(_ row: [UInt8]) -> Bool { all.contains(row) }
@@ -66,8 +66,8 @@ struct ColumnNames: Sendable {
     /// Whether the row has a number and none of the column names, as no header has.
     func isData(_ row: [UInt8]) -> Bool {
         let fields: [[UInt8]] = ColumnNames.fields(of: row)
-        return fields.contains { ColumnNames.isNumber($0) && $0.contains(where: (48...57).contains) }
-            && !fields.contains(where: all.contains)
+        return fields.contains { ColumnNames.isNumber($0) && $0.contains { $0 >= 48 && $0 <= 57 } }
+            && all.isDisjoint(with: fields)
     }
 
     /// A number in any notation, or what stands for a missing one.

@@ -63,7 +63,8 @@ private func joined(_ header: String, _ results: [String], stated: Int? = nil, i
     }
 
     @Test(arguments: [
-        ["DE\nFR\n", "DE\nUS\nDE\n"], ["AT,5\nDE,7\n", "AT,5\nDE,9\n"], ["name,Ann\nrows,5\n", "name,Bob\nrows,7\n", "name,Ann\nrows,2\n"],
+        ["DE\nFR\n", "DE\nUS\nDE\n"], ["AT,5\nDE,7\n", "AT,5\nDE,9\n"],
+        ["name,Ann\nrows,5\n", "name,Bob\nrows,7\n", "name,Ann\nrows,2\n"],
     ])
     func aCheckedJobKeepsEvidentDataWithoutADoubt(results: [String]) {
         #expect(joined("id,name\n", results, isChecked: true) == (results.joined(), nil))

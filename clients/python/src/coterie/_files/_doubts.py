@@ -11,13 +11,9 @@ from .._errors import CoterieError, log
 _IS_STRICT: ContextVar[Callable[[], bool]] = ContextVar("is_strict", default=lambda: False)
 
 
-def doubt_error(text: str, code: str = "badInput") -> CoterieError:
-    return CoterieError(code, text, "if that is intended, strict=False makes this a warning")
-
-
 def doubt(text: str) -> None:
     if _IS_STRICT.get()():
-        raise doubt_error(text)
+        raise CoterieError("badInput", text, "if that is intended, strict=False makes this a warning")
     log.warning("coterie: %s", text)
 
 
