@@ -166,7 +166,7 @@ class Heading:
 
 @dataclass(frozen=True)
 class Rule:
-    """A combination of options that is refused. The clients in `warns` accept it with a warning."""
+    """A combination of options that is refused. With `warns` it is only a warning, and so it is in the clients in `tolerates` without `strict`."""
 
     #: The option at fault, which is the subject of the message. Empty if the message is a sentence.
     option: str
@@ -175,7 +175,8 @@ class Rule:
     #: `{name}` stands for the client's name of an option, and Swift's interpolation works too.
     message: str
     hint: str = ""
-    warns: tuple[Client, ...] = ()
+    warns: bool = False
+    tolerates: tuple[Client, ...] = ()
     #: Python's jobs get the rules of HTTP.
     clients: tuple[Client, ...] = (Client.CLI, Client.MANIFEST, Client.HTTP, Client.SWIFT)
 

@@ -123,7 +123,9 @@ def rule_code(rule: Rule) -> str:
         return f"[{', '.join(CASES[client] for client in clients)}].contains(client)"
 
     condition = rule.when if rule.clients == ALL else f"{among(rule.clients)}, {rule.when}"
-    is_warning = "true" if rule.warns == ALL else among(rule.warns) if rule.warns else "false"
+    is_warning = "true" if rule.warns else "false"
+    if rule.tolerates:
+        is_warning = "strict == false" if rule.tolerates == ALL else f"strict == false && {among(rule.tolerates)}"
     subject = f".{BY_NAME[rule.option].name}" if rule.option else "nil"
     return f"if {condition} {{\n    report({subject}, {literal(rule.message)}, {literal(rule.hint) if rule.hint else 'nil'}, isWarning: {is_warning})\n}}"
 

@@ -24,10 +24,13 @@ import Testing
         #expect(try options(.http) { $0.shardTimeout = .seconds(9) }.check() == [])
     }
 
-    @Test func whatAReleasedClientAcceptedIsOnlyAWarningThere() {
+    @Test func whatAReleasedClientAcceptedIsOnlyAWarningThereWithoutStrict() {
         func refusing(_ change: (inout JobOptions) -> Void) -> [JobClient] {
             [.commandLine, .manifest, .http, .swift].filter { client in
-                let findings = options(client, change).findings
+                var given = options(client, change)
+                #expect(given.findings.map(\.isWarning) == [false])
+                given.strict = false
+                let findings = given.findings
                 #expect(findings.count == 1)
                 return findings.contains { !$0.isWarning }
             }

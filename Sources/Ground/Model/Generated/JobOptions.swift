@@ -339,13 +339,13 @@ public struct JobOptions: Sendable {
             report(.merge, "is an empty command", nil, isWarning: false)
         }
         if setup == "" {
-            report(.setup, "is an empty command", nil, isWarning: [.manifest].contains(client))
+            report(.setup, "is an empty command", nil, isWarning: strict == false && [.manifest].contains(client))
         }
         if JobOptions.isBlank(leaf) {
-            report(.leaf, "is an empty command", nil, isWarning: [.commandLine, .http, .swift].contains(client))
+            report(.leaf, "is an empty command", nil, isWarning: strict == false && [.commandLine, .http, .swift].contains(client))
         }
         if JobOptions.isBlank(merge) {
-            report(.merge, "is an empty command", nil, isWarning: [.commandLine, .http, .swift].contains(client))
+            report(.merge, "is an empty command", nil, isWarning: strict == false && [.commandLine, .http, .swift].contains(client))
         }
         if shell == "" || shell?.utf8.contains(0) == true {
             report(.shell, "needs the name of a program", nil, isWarning: false)
@@ -432,16 +432,16 @@ public struct JobOptions: Sendable {
             report(.input, "does not go with \(names(sharders)), which takes no input", nil, isWarning: false)
         }
         if hasRecordFormat && !takesRecords {
-            report(nil, "options for records have no effect with \(names(sharders))", nil, isWarning: [.http].contains(client))
+            report(nil, "options for records have no effect with \(names(sharders))", nil, isWarning: strict == false && [.http].contains(client))
         }
         if headerLines > 0 && (args || streamLeaf && !frames) {
             report(nil, "a header cannot precede an argument or a line of a stream leaf", "remove it with: tail -n +2", isWarning: false)
         }
         if image.map({ ImageReference($0) == nil }) == true {
-            report(.image, "is not the name of an image", nil, isWarning: [.commandLine, .manifest, .swift].contains(client))
+            report(.image, "is not the name of an image", nil, isWarning: strict == false && [.commandLine, .manifest, .swift].contains(client))
         }
         if !invalidVariables.isEmpty {
-            report(.env, "has an invalid name or a zero byte: \(invalidVariables)", nil, isWarning: [.commandLine, .manifest, .swift].contains(client))
+            report(.env, "has an invalid name or a zero byte: \(invalidVariables)", nil, isWarning: strict == false && [.commandLine, .manifest, .swift].contains(client))
         }
         if [.commandLine].contains(client), hasOut && detach {
             report(.out, "does not go with \(names([.detach]))", "fetch the files later: coterie gather result ID --out DIR", isWarning: false)
@@ -486,7 +486,7 @@ public struct JobOptions: Sendable {
             report(.env, "has no effect on the variables that \(names([.grid])) sets: \(gridVariables)", nil, isWarning: true)
         }
         if decompress == true && hasRows {
-            report(.decompress, "has no effect on \(names([.rows]))", nil, isWarning: true)
+            report(.decompress, "has no effect on \(names([.rows]))", "leave it out, and decompress the files in the leaf", isWarning: strict == false)
         }
         if cache && after.contains(where: { $0 != fromJob && !(each + fileFrom).contains($0) }) {
             report(.cache, "reuses results whatever the job of \(names([.after])) has done, because that job is no part of the key", "leave out \(names([.cache])) here, or take a file from that job with \(names([.fileFrom]))", isWarning: true)
@@ -495,13 +495,13 @@ public struct JobOptions: Sendable {
             report(.cache, "reuses little with \(names([.shards])), whose cuts all move when the input grows", "use \(names([.lines]))", isWarning: true)
         }
         if decompress == true && hasFileShards {
-            report(.decompress, "has no effect on \(names([.shardFiles]))", "decompress \"$1\" in the leaf", isWarning: true)
+            report(.decompress, "has no effect on \(names([.shardFiles]))", "leave it out, and decompress \"$1\" in the leaf", isWarning: strict == false)
         }
         if decompress == true && !takesRecords && !hasFileShards && !hasRows {
             report(.decompress, "has no effect, because the job has no input", nil, isWarning: true)
         }
         if [.swift].contains(client), args && (decompress == true || hasRecordFormat) {
-            report(nil, "options for input have no effect on \(names([.args]))", nil, isWarning: true)
+            report(nil, "options for input have no effect on \(names([.args]))", nil, isWarning: strict == false)
         }
         if [.commandLine].contains(client), hasSummary && detach {
             report(.summary, "has no effect with \(names([.detach]))", "give it to: coterie gather attach ID", isWarning: true)
