@@ -8,12 +8,13 @@ extension ScatterGatherSpec {
     ]
 
     /// A warning if the value is an absolute path outside the system's folders. A job that runs in an image gets no
-    /// warning, because the image's digest is in the cache key and covers its files.
+    /// warning, because the image's digest is in the cache key and covers its files. Nor does a program in a
+    /// `bin` folder, such as a conda environment's Python, which is like one on the `PATH`.
     /// - Parameter remedy: the option that ships the file.
     package func cacheWarning(about value: String, in place: String, remedy: String) -> String? {
         guard cache, value.hasPrefix("/"), ImageReference.isHost(image),
             let top = value.split(separator: "/").first, let initial = top.first, initial.isLetter || initial.isNumber,
-            !ScatterGatherSpec.systemFolders.contains(top)
+            !ScatterGatherSpec.systemFolders.contains(top), value.pathComponents().dropLast().last != "bin"
         else { return nil }
         return "\(place) names \(value.clipped(100).debugDescription), but --cache does not notice changes in the "
             + "host's files and would reuse stale results (ship your data with \(remedy))"
