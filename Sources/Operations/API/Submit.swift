@@ -138,7 +138,7 @@ extension ClusterAPI {
     /// has inline input.
     package func request(
         for spec: ScatterGatherSpec, template file: ManifestFile?, in support: ScatterSupport,
-        seesSubmittersFiles: Bool = true, onWarning: (String) -> Void
+        seesSubmittersFiles: Bool = true, namesNodesDirectory: Bool = false, onWarning: (String) -> Void
     ) async throws -> SubmitRequest {
         var request = SubmitRequest(spec, input: .inline)
         request.clusterSlots = support.slots
@@ -146,7 +146,9 @@ extension ClusterAPI {
         request.template?.constrain(&request.spec)
         let limits: ResourceAmounts = request.spec.resources
         support.limitWarning(cpuMilli: limits.cpuMilli, memoryBytes: limits.memoryBytes).map(onWarning)
-        if seesSubmittersFiles { await request.identifyDirectory(on: loop, onWarning: onWarning) }
+        if seesSubmittersFiles {
+            await request.identifyDirectory(on: loop, isOfNodes: namesNodesDirectory, onWarning: onWarning)
+        }
         return request
     }
 

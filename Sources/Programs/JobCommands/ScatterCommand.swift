@@ -135,11 +135,9 @@ package struct ScatterCommand: ParsableCommand {
         } else if plan.sharder == nil {
             (spec.sharder, begun, hasPaused) = await loop.blocking { plan.chooseSharder(sizing) }
         }
-        var request = try await api.request(for: spec, template: templateFile, in: support) {
-            writeWarning($0)
-        }
-        // A directory with an absolute name need not be the one that this machine has there.
-        if submission.here?.hasPrefix("/") == true { request.directoryIdentity = nil }
+        var request = try await api.request(
+            for: spec, template: templateFile, in: support, namesNodesDirectory: submission.here?.hasPrefix("/") == true
+        ) { writeWarning($0) }
         try plan.open(for: &request, begun: begun)
         request.files = files
         request.leavesSharderOpen = plan.sharder == nil

@@ -34,6 +34,8 @@ extension ScatterJob {
         case .checkpoint(let report): return take(report, now: now)
         case .update(let update): return take(update)
         case .pin(let image): return pin(to: image, now: now)
+        case .identifyDirectory(let inode, let changed):
+            return identifyDirectory(as: DirectoryIdentity(inode: inode, changed: changed))
         case .finish(let epoch, let end):
             guard epoch == self.epoch else { return isFenced }
             let isWhole = inputEnded && done.covers(0..<shardCount)
@@ -183,6 +185,8 @@ extension ScatterJob {
         if !commit.batches.isEmpty {
             forgetFinishedAttempts()
             checkpoints.forget(done)
+            // A retry has accepted the shorter output for this job alone.
+            for batch in commit.batches where rules == .checked { superseded.formUnion(batch.shortened) }
         }
         refer(to: commit.referred)
         if !commit.batches.isEmpty { rootFailures = 0 }

@@ -46,6 +46,8 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         case release(withResults: Bool)
         /// From the leader: the image of the container workers in which the job runs.
         case pin(String)
+        /// From a probe: the identity of the job's shared directory. See ``DirectoryProof``.
+        case identifyDirectory(inode: UInt64, changed: UInt64)
     }
 
     public struct Feed: TaggedRecord, Sendable {
@@ -205,6 +207,7 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         case .create(let job) where job.spec.environment.hasSealedValues || !job.plainPeers.isEmpty:
             FeatureLevel.sealedVariables
         case .retry(let retry) where retry.changes.environment.hasSealedValues: FeatureLevel.sealedVariables
+        case .identifyDirectory: FeatureLevel.strictByDefault
         default: 0
         }
     }
@@ -223,7 +226,8 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         switch action {
         case .create(let job) where job.rootPod != nil || job.leafPod != nil:
             [.pods] + [job.rootPod, job.leafPod].flatMap { $0?.claims ?? [] }
-        case .create, .feed, .claim, .commit, .finish, .resume, .deliver, .skim, .noteAttempts, .checkpoint:
+        case .create, .feed, .claim, .commit, .finish, .resume, .deliver, .skim, .noteAttempts, .checkpoint,
+            .identifyDirectory:
             [.gather(id, reports: true)]
         case .retry, .update: [.pods]
         case .rootFailed, .nodeEnded, .reclaim, .relocate, .handOver, .release, .pin: [.admin]
@@ -259,6 +263,7 @@ extension ScatterJobCommand.Action: TaggedValue {
         case .noteAttempts(let epoch, let notes): put(26, epoch, notes)
         case .update(let update): put(27, update)
         case .checkpoint(let report): put(28, report)
+        case .identifyDirectory(let inode, let changed): put(29, inode, changed)
         }
     }
 
@@ -287,6 +292,7 @@ extension ScatterJobCommand.Action: TaggedValue {
         case 26: self = .noteAttempts(epoch: try .init(reading: &reader), try .init(reading: &reader))
         case 27: self = .update(try .init(reading: &reader))
         case 28: self = .checkpoint(try .init(reading: &reader))
+        case 29: self = .identifyDirectory(inode: try .init(reading: &reader), changed: try .init(reading: &reader))
         default: throw .invalid(at: at, what: "command for a scatter job")
         }
     }

@@ -101,7 +101,7 @@ public struct ScatterJobMachine: Sendable {
         // once.
         case .feed(let feed): reviewChain(from: command.id, now: now, awaitsSubmission: feed != .absent)
         case .resume: reviewChain(from: command.id, now: now)
-        case .pin where running.contains(command.id), .update: changed[command.id] = true
+        case .pin where running.contains(command.id), .update, .identifyDirectory: changed[command.id] = true
         case .retry:
             noteReplacedSources(of: command.id)
             reviewChain(from: command.id, now: now)

@@ -124,6 +124,12 @@ public struct ScatterPods: Sendable {
                 let end = job.refusal(byIsolationOf: allotment.census.nodes)
             {
                 planned = [.job(ScatterJobCommand(id, key: job.key, .finish(epoch: job.epoch, end)))]
+            } else if !awaitsImage, let position = allotment.census.positions[id],
+                allotment.shares[position].isAdmitted,
+                case let job = allotment.census.jobs[position], job.record.awaitsDirectoryProof
+            {
+                planned = DirectoryProof(for: job.record, among: jobs).steps(
+                    pods, allotment.census.nodes, awaitsNode: !allotment.census.awaitedNodes(for: job).isEmpty)
             } else if !awaitsImage, let position = allotment.census.positions[id], allotment.shares[position].isAdmitted
             {
                 let job: LeafCensus.Job = allotment.census.jobs[position]
@@ -227,9 +233,10 @@ public struct ScatterPods: Sendable {
                 }
         }
         // After a retry with other resource limits, node selector or login, leaves with the old settings may still
-        // exist.
+        // exist. A probe has done its work.
         let outdated: [PodRecord] = pods.filter {
-            job.image.isNeeded && $0.spec.workerImage != leaf.workerImage
+            $0.isDirectoryProbe && !$0.isTurnedAway
+                || job.image.isNeeded && $0.spec.workerImage != leaf.workerImage
                 || leaf.isOfPlainJob && $0.spec.loginMark != leaf.loginMark
                 || $0.name != root.name
                     && (job.hasOutdatedResources($0) || $0.spec.nodeSelector != leaf.nodeSelector)
@@ -291,7 +298,7 @@ public struct ScatterPods: Sendable {
         return steps + (new.isEmpty ? [] : [.pods(.createPods(new, owner: .gather(job.id)))])
     }
 
-    private static func reason(_ status: PodStatus) -> String {
+    static func reason(_ status: PodStatus) -> String {
         let codes: [String] = status.containers.compactMap {
             if case .terminated(let code, let reason) = $0.state { "\(reason), exit code \(code)" } else { nil }
         }

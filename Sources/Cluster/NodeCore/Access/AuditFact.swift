@@ -108,7 +108,8 @@ public struct AuditFact: Hashable, Sendable {
         case .update: ("gather.update", command.id, true)
         case .resume: ("gather.resume", command.id, true)
         case .finish: ("gather.finish", command.id, true)
-        case .feed, .claim, .commit, .noteAttempts, .checkpoint, .deliver, .skim, .rootFailed, .nodeEnded, .reclaim,
+        case .feed, .claim, .commit, .noteAttempts, .checkpoint, .identifyDirectory, .deliver, .skim, .rootFailed,
+            .nodeEnded, .reclaim,
             .relocate,
             .handOver, .release,
             .pin:

@@ -42,7 +42,7 @@ extension ReplicatedState {
             return "the pod \(name)"
         case .command(.scatter(let command)):
             switch command.action {
-            case .feed, .claim, .commit, .retry, .resume, .checkpoint:
+            case .feed, .claim, .commit, .retry, .resume, .checkpoint, .identifyDirectory:
                 return scatter[command.id].map(isGuests(job:)) == false ? "gather \(command.id)" : nil
             case .create, .finish, .update, .deliver, .skim, .noteAttempts, .rootFailed, .nodeEnded, .reclaim,
                 .relocate, .handOver, .release, .pin:

@@ -81,7 +81,8 @@ enum JobsPermission {
         case .command(.scatter(let command)):
             switch command.action {
             case .create(let job): return verdict(onPods: [job.rootPod, job.leafPod].compactMap { $0 }, of: command.id)
-            case .feed, .claim, .commit, .finish, .retry, .resume, .deliver, .skim, .noteAttempts, .update, .checkpoint:
+            case .feed, .claim, .commit, .finish, .retry, .resume, .deliver, .skim, .noteAttempts, .update, .checkpoint,
+                .identifyDirectory:
                 id = command.id
             case .rootFailed, .nodeEnded, .reclaim, .relocate, .handOver, .release, .pin: return nil
             }

@@ -4,6 +4,7 @@
 // the ``Dispatcher`` drives it.
 import Client
 import EventLoop
+import JobFiles
 import Model
 import PatternKit
 import ScatterClient
@@ -46,6 +47,7 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
         }
         loop.spawn { [self] in
             do throws(CoterieError) {
+                if environmentVariable(ScatterJob.probeVariable) != nil { return try await proveDirectory() }
                 try await run()
                 exit(0)
             } catch {
@@ -58,6 +60,19 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
                 dispatcher.saveLogs { [self] in exit(code) }
             }
         }
+    }
+
+    /// All that a probe does. It then stays until the leader deletes it, which shows where the root can run.
+    private func proveDirectory() async throws(CoterieError) {
+        let handle: JobHandle = try await openJob()
+        let path: String = environmentVariable("COTERIE_HERE") ?? handle.job.spec.here ?? ""
+        let identity: DirectoryIdentity? = await loop.blocking {
+            // A directory that this account cannot mark is identified as it is.
+            _ = DirectoryIdentity.mark(path)
+            return DirectoryIdentity(of: path)
+        }
+        guard let identity else { throw CoterieError(.failed, "the directory \(path) is gone") }
+        try await handle.send(.identifyDirectory(inode: identity.inode, changed: identity.changed))
     }
 
     private func run() async throws(CoterieError) {

@@ -76,8 +76,8 @@ final class Submission {
     func shareDirectory() {
         job.owner = ""
         job.spec.here = "/shared"
-        job.rootPod?.here = SharedDirectory(path: "/shared", identity: nil)
-        job.leafPod?.here = SharedDirectory(path: "/shared", identity: nil)
+        job.rootPod?.here = SharedDirectory(path: "/shared", identity: DirectoryIdentity(inode: 2, changed: 1))
+        job.leafPod?.here = SharedDirectory(path: "/shared", identity: DirectoryIdentity(inode: 2, changed: 1))
         job.bind(to: SharedDirectory.agentAccount)
     }
 }
