@@ -7,6 +7,7 @@ import Glibc
 import Model
 import PatternKit
 import ScatterCore
+import ScatterJobs
 
 final class CommandProcess {
     struct End {
@@ -20,6 +21,8 @@ final class CommandProcess {
         var output: ResultBuffer
         /// An archive of `$COTERIE_OUT`, once it is collected.
         var files: ResultBuffer?
+        /// Why the command must not count as a success, even if its exit code is excused.
+        var lostResult: String?
 
         /// Why the setup or the merge has failed, as text that continues "the setup …" or "the merge …".
         var failure: String {
@@ -51,6 +54,9 @@ final class CommandProcess {
     var onEnd: ((End) -> Void)?
     /// See ``FailureAdvice/returnedPaths``.
     var returnedPaths: [String]?
+    /// They decide what becomes of the processes that the command leaves running.
+    var rules: ScatterJobs.JobRules = .lenient
+    private var lostResult: String?
     private(set) var end: End?
     private var child: ChildProcess?
     private let loop: EventLoop
@@ -231,15 +237,25 @@ final class CommandProcess {
         }
         let until: MonotonicTime = loop.now + CommandProcess.backgroundGrace
         loop.spawn { [self] in
-            while loop.now < until, verdict == nil, hasBackground { await loop.sleep(.milliseconds(20)) }
+            while verdict == nil, awaitsBackground(), loop.now < until { await loop.sleep(.milliseconds(20)) }
             guard stopping == nil else { return exited(status) }
-            let killsBackground: Bool = verdict == nil && hasBackground
+            let killsBackground: Bool = verdict == nil && rules != .checked && hasBackground
             _ = tree(withDaemons: verdict != nil || endsDaemons)?.kill()
             finish(status, killsBackground: killsBackground)
         }
     }
 
     private var hasBackground: Bool { tree(withDaemons: false)?.members().isEmpty == false }
+
+    /// Whether the processes that the command has left deserve more time. Notes what killing them now would lose.
+    private func awaitsBackground() -> Bool {
+        guard rules == .checked else { return hasBackground }
+        let background = BackgroundProcesses(results: results, directory: directory, scratch: scratch)
+        let finding: BackgroundProcesses.Finding = background.inspect(
+            tree(withDaemons: false)?.members() ?? [], output: child?.output?.descriptor)
+        lostResult = if case .holding(let what) = finding { background.failure(holding: what) } else { nil }
+        return finding != .dispensable
+    }
 
     private func finish(_ status: ChildProcess.ExitStatus, killsBackground: Bool) {
         child?.killGroup(SIGKILL)
@@ -257,6 +273,7 @@ final class CommandProcess {
         if let advice = FailureAdvice.missingFunction(in: standardError) { notices.append(advice) }
         if let advice = FailureAdvice.hiddenFile(in: standardError) { notices.append(advice) }
         if status != .exited(0), let stage = shell?.failedStage(status) { notices.append(stage) }
+        if verdict == nil, status == .exited(0), let lostResult { verdict = .impossible(lostResult) }
         if killsBackground, shell?.isStrict == true, status == .exited(0) {
             verdict = .impossible(AttemptFacts.killedProcessesNotice)
         } else if killsBackground {
@@ -292,7 +309,7 @@ final class CommandProcess {
         let end = End(
             status: status, outcome: verdict ?? AttemptOutcome(status), facts: facts,
             timing: AttemptTiming(startedAt: startedAt, cpuMilliseconds: child?.cpuMilliseconds),
-            standardError: standardError, output: output)
+            standardError: standardError, output: output, lostResult: lostResult)
         self.end = end
         let report = onEnd
         onEnd = nil

@@ -165,6 +165,7 @@ struct WorkspacePreparation {
         let process = try CommandProcess(
             loop: handle.loop, shell.words(for: command), of: shell, in: workspace.directory, variables: variables,
             input: .null, scratch: options.scratch)
+        process.rules = job.rules
         let hasEnded = LoopCondition()
         process.onEnd = { _ in hasEnded.signal() }
         while process.end == nil {

@@ -125,6 +125,7 @@ final class MergeRun {
             input: .pipe,
             scratch: scratch)
         self.process = process
+        process.rules = handle.job.rules
         process.onEnd = { [weak self] end in
             self?.isDrained.signal()
             if end.outcome != .exited(0), !end.outcome.isMissingProgram { self?.onFailure?(MergeRun.summary(of: end)) }
