@@ -43,7 +43,8 @@ package struct GatherRetry: ParsableCommand {
     @OptionGroup var settings: RetryFlags
     @Option(
         help: ArgumentHelp(
-            "Whether shards continue from their checkpoints. A retry that changes what they run must say so.",
+            "Whether shards continue from their checkpoints. A retry that changes what they run must say so. "
+                + "keep also accepts the loss of output that was written before a checkpoint.",
             valueName: "choice"))
     var checkpoints: CheckpointChoice?
     @OptionGroup var shipped: ShippedFileFlags

@@ -4,6 +4,7 @@ import Glibc
 import Model
 import ScatterClient
 import ScatterCore
+import ScatterJobs
 
 final class CommandRunner: ShardRunner {
     var onEnd: ((ShardTask, ShardTask.Result) -> Void)?
@@ -19,6 +20,7 @@ final class CommandRunner: ShardRunner {
 
     private let loop: EventLoop
     private let spec: ScatterGatherSpec
+    private let rules: ScatterJobs.JobRules
     private let stopWait: TimeSpan
     private let options: GatherLeafOptions
     private let workspace: Workspace
@@ -34,13 +36,16 @@ final class CommandRunner: ShardRunner {
     private var keeper: CheckpointKeeper?
 
     init(
-        loop: EventLoop, spec: ScatterGatherSpec, stopWait: TimeSpan, options: GatherLeafOptions, workspace: Workspace,
+        loop: EventLoop, spec: ScatterGatherSpec, rules: ScatterJobs.JobRules, stopWait: TimeSpan,
+        options: GatherLeafOptions,
+        workspace: Workspace,
         resolvingThrough references: JobHandle? = nil, checkpoints: LeafCheckpoints? = nil
     ) {
         self.checkpoints = checkpoints
         self.references = references
         self.loop = loop
         self.spec = spec
+        self.rules = rules
         self.stopWait = stopWait
         self.options = options
         self.workspace = workspace
@@ -142,6 +147,7 @@ final class CommandRunner: ShardRunner {
         let time = task.timeLeft(now: loop.now)
         variables["COTERIE_DEADLINE_MILLISECONDS"] = time.map { "\(max($0.milliseconds, 1))" }
         variables = spec.withholding(variables)
+        if let python = checkpoints?.python { variables = try python.install(in: variables) }
 
         let shell = Shell(of: spec, notesIn: workspace.notes)
         var (words, input): ([String], ChildProcess.Stream) = (try shell.words(for: spec.leaf), .null)
@@ -193,6 +199,7 @@ final class CommandRunner: ShardRunner {
         // The descriptor of the standard input must stay open until the process has it.
         withExtendedLifetime(resolved) {}
         self.process = process
+        process.rules = rules
         if !spec.eachJobs.isEmpty { process.returnedPaths = resolved?.paths }
         process.onEnd = { [weak self] in self?.ended(task, $0) }
         if let time { process.limit(to: time, wait: stopWait) }
@@ -207,6 +214,7 @@ final class CommandRunner: ShardRunner {
             let notes: ShellNotes? = Shell(of: spec, notesIn: workspace.notes).notes
             if notes?.hasFailedBeforeLastStage != true { end.outcome = .exited(0) }
         }
+        if end.outcome == .exited(0), let why = end.lostResult { end.outcome = .impossible(why) }
         end.facts.isShortened = keeper?.isShortened ?? false
         storeLastCheckpoint(hasResult: end.outcome == .exited(0)) { [self] in collectFiles(of: task, after: end) }
     }

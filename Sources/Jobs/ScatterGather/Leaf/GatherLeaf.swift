@@ -257,7 +257,8 @@ public final class GatherLeaf: SuppliedContainer {
                     hasMore: { [weak self] in self?.machine.hasUnstartedShards ?? false },
                     onRoom: { [weak self] in self?.change { $0.drained() } })
                 : CommandRunner(
-                    loop: loop, spec: job.spec, stopWait: job.stopWait, options: options, workspace: workspace,
+                    loop: loop, spec: job.spec, rules: job.rules, stopWait: job.stopWait, options: options,
+                    workspace: workspace,
                     resolvingThrough: job.hasReferenceShards ? handle : nil,
                     checkpoints: checkpoints(of: job, in: workspace)))
         change { $0.didSetUp(job) }
@@ -267,7 +268,8 @@ public final class GatherLeaf: SuppliedContainer {
         guard let path = job.spec.checkpoint else { return nil }
         let checkpoints = LeafCheckpoints(
             CheckpointPlace(path, in: workspace, scratch: options.scratch), of: job,
-            backend: transport.backend(for: job.id), pod: options.name, loop: loop, report: report)
+            backend: transport.backend(for: job.id), pod: options.name, scratch: options.scratch, loop: loop,
+            report: report)
         checkpoints.onStored = { [weak self] task in self?.change { $0.checkpointStored(by: task.attempt) } }
         return checkpoints
     }

@@ -44,6 +44,8 @@ public struct JobCheckpoints: TaggedRecord, Sendable {
     /// The run since which the job has its cache recipe.
     fileprivate var recipeRun: Int = 0
     private var lastingWarnings: [String] = []
+    /// Whether the last retry has asked a strict job to continue from versions that ``StoredCheckpoint/followsOutput``.
+    fileprivate var acceptsShorterOutput: Bool = false
 
     public static var absent: JobCheckpoints { JobCheckpoints() }
 
@@ -52,6 +54,7 @@ public struct JobCheckpoints: TaggedRecord, Sendable {
         field(2, &firstRun)
         field(3, &recipeRun)
         field(4, &lastingWarnings)
+        field(5, &acceptsShorterOutput)
     }
 
     func position(of shard: Int) -> Int { shards.partitioningIndex { $0.shard >= shard } }
@@ -126,6 +129,9 @@ public struct JobCheckpoints: TaggedRecord, Sendable {
 }
 
 extension ScatterJob {
+    /// Whether a shard continues from a version that ``StoredCheckpoint/followsOutput``, and so loses that output.
+    public var continuesAfterOutput: Bool { !spec.strict || checkpoints.acceptsShorterOutput }
+
     /// Whether a file with this mark is of no use, unless the record names it.
     func isObsolete(_ mark: CheckpointMark) -> Bool { done.contains(mark.shard) || checkpoints.excludes(mark) }
 
@@ -162,6 +168,10 @@ extension ScatterJob {
                 hint: "add --checkpoints keep to continue from there, or --checkpoints drop to start over")
         }
         if !(wish ?? changed.isEmpty) { checkpoints.drop(before: run) }
+        // An attempt that was cancelled may still be saving its first version.
+        checkpoints.acceptsShorterOutput =
+            wish == true && rules == .checked
+            && checkpoints.shards.contains { $0.stored?.followsOutput == true || !$0.pod.isEmpty }
         return nil
     }
 

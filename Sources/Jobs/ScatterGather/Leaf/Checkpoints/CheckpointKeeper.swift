@@ -20,11 +20,20 @@ final class LeafCheckpoints {
     var onStored: (ShardTask) -> Void = { _ in }
     /// Each warning costs a commit, so a leaf gives it once.
     fileprivate var warnings: Set<String> = []
+    fileprivate let outputWarning: String
+    /// Nil unless the job's rules are ``JobRules/checked``.
+    let python: PythonFlushing?
 
     init(
-        _ place: CheckpointPlace, of job: ScatterJob, backend: any ScatterBackend, pod: String, loop: EventLoop,
-        report: @escaping Report
+        _ place: CheckpointPlace, of job: ScatterJob, backend: any ScatterBackend, pod: String, scratch: String,
+        loop: EventLoop, report: @escaping Report
     ) {
+        python = job.rules == .checked ? PythonFlushing(before: place.name, scratch: scratch) : nil
+        outputWarning =
+            "cannot continue from its checkpoint, because the output that it has written would be lost; "
+            + "log to standard error (>&2), and write the whole result at the end"
+            + (job.rules == .checked
+                ? ", or accept a shorter output with: coterie gather retry --checkpoints keep" : "")
         self.place = place
         self.pod = pod
         self.report = report
@@ -37,9 +46,10 @@ final class LeafCheckpoints {
 final class CheckpointKeeper {
     private static let lookInterval: TimeSpan = .milliseconds(50)
     private static let retryPause: TimeSpan = .milliseconds(250)
-    private static let strictWarning: String =
-        "cannot continue from its checkpoint, because it has written output that a strict job must not lose; "
-        + "log to standard error, and write the whole result at the end"
+    /// Output that is found this soon after a version may have preceded it.
+    private static let outputDelay: TimeSpan = .milliseconds(200)
+    /// How long a command may take to end after it has saved and written at about the same time, as at its last step.
+    private static let endingTime: TimeSpan = .seconds(1)
 
     var onOutdated: () -> Void = {}
     var isShortened: Bool { machine.isShortened }
@@ -55,6 +65,9 @@ final class CheckpointKeeper {
     private var nextOutputSearch: ContinuousClock.Instant = .now
     private var stored: (version: StoredCheckpoint, isFetched: Bool)?
     private var newest: OpenCheckpoint?
+    private var newestAt: MonotonicTime = .zero
+    /// When to say that the newest version follows output, unless the command has succeeded by then.
+    private var warnsAt: MonotonicTime?
     private var isClosed: Bool = false
     private var hasEnded: Bool = false
     private var afterEnd: [() -> Void] = []
@@ -113,7 +126,7 @@ final class CheckpointKeeper {
     private func download() async throws(CoterieError) -> Bool {
         stored = try await leaf.handle.checkpoint(of: shard).shards.first?.stored.map { ($0, false) }
         guard let version = stored?.version else { return true }
-        guard !(version.followsOutput && leaf.handle.job.spec.strict) else {
+        guard !version.followsOutput || leaf.handle.job.continuesAfterOutput else {
             warnOfOutput()
             return true
         }
@@ -173,25 +186,28 @@ final class CheckpointKeeper {
     private func warn(_ text: String) { if leaf.warnings.insert(text).inserted { machine.warn(text) } }
 
     private func warnOfOutput() {
-        guard leaf.handle.job.spec.strict, leaf.warnings.insert(CheckpointKeeper.strictWarning).inserted else { return }
-        machine.warn((output.map { "wrote to \($0.clipped(200)), and " } ?? "") + CheckpointKeeper.strictWarning)
+        guard !leaf.handle.job.continuesAfterOutput, leaf.warnings.insert(leaf.outputWarning).inserted else { return }
+        machine.warn((output.map { "wrote to \($0.clipped(200)), and " } ?? "") + leaf.outputWarning)
     }
 
     private func look(isLast: Bool = false) {
         guard !hasEnded, let watch else { return }
         let file: OpenCheckpoint? = watch.look(isLast: isLast, now: loop.now)
         if let file {
-            newest = file
+            (newest, newestAt) = (file, loop.now)
             machine.renamed()
             // Output after the last version is the result, which a sound program writes too.
             if machine.followsOutput { warnOfOutput() }
         }
+        if let warnsAt, loop.now >= warnsAt, !isLast { warnOfOutput() }
         let began: ContinuousClock.Instant = .now
         guard newest != nil, output == nil, file != nil || isLast || began >= nextOutputSearch else { return }
         output = findOutput()
         // There may be thousands of empty folders to search, which may take 2% of the time.
         nextOutputSearch = began + (.now - began) * 50
-        if output != nil { machine.wroteOutput() }
+        guard output != nil else { return }
+        machine.wroteOutput()
+        if loop.now - newestAt <= CheckpointKeeper.outputDelay { warnsAt = loop.now + CheckpointKeeper.endingTime }
     }
 
     private func advance() {
