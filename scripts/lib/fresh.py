@@ -6,6 +6,7 @@ import glob
 import itertools
 import os
 import pathlib
+import re
 import shlex
 import shutil
 import signal
@@ -19,6 +20,7 @@ from concurrent.futures import ThreadPoolExecutor
 import acceptance
 import dockerfile
 import pages
+import releases
 from fresh_system import (ROOT, Failure, System, certificate_binds, check_machine, clone, debian, new_layer, note, remove,
                           remove_what_others_left, swift_binds, swift_system, with_packages)
 from tally import Tally
@@ -135,22 +137,22 @@ class Results:
         return 1 if total.failed else 0
 
 
-def all_pages():
-    return [*TESTING_PAGES, "cluster-configs/README.md"] + sorted(glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True))
+def all_pages(root=ROOT):
+    return [*TESTING_PAGES, "cluster-configs/README.md"] + sorted(glob.glob("docs/**/*.md", root_dir=root, recursive=True))
 
 
 def start_pages() -> list[str]:
     return [name for name in all_pages() if name in TESTING_PAGES or name.startswith("docs/start/")]
 
 
-def read(names):
+def read(names, root=ROOT):
     """The blocks of the pages; refuses pages that are not written as pages.py wants them."""
     found, faults = {}, []
-    sources = "\n".join(path.read_text() for kind in ("swift", "c") for path in pathlib.Path(ROOT, "Sources").rglob("*." + kind))
+    sources = "\n".join(path.read_text() for kind in ("swift", "c") for path in pathlib.Path(root, "Sources").rglob("*." + kind))
     for name in names:
-        found[name], wrong = pages.read_page(os.path.join(ROOT, name), name)
+        found[name], wrong = pages.read_page(os.path.join(root, name), name)
         faults += wrong
-        text = pathlib.Path(ROOT, name).read_text()
+        text = pathlib.Path(root, name).read_text()
         faults += [f"{name}:{line}: no program prints: {message}" for line, message in pages.unknown_messages(text, sources)]
     if faults:
         raise Failure("\n".join(faults))
@@ -291,12 +293,15 @@ def removed_at_the_end(directories):
 
 
 @contextlib.contextmanager
-def running_pages(work: str, results: Results, names: list[str], files: list[str], binaries: str | None) -> Iterator[None]:
+def running_pages(work: str, results: Results, names: list[str], files: list[str], binaries: str | None,
+                  release: str | None = None) -> Iterator[None]:
     """Runs the pages in the background, and waits for them at the end. Each starts from a clean state: a directory with the files of
-    the repository, and Coterie installed or about to be. Pages that share this machine's network take turns, beside the others."""
-    found = read(names)
-    source = os.path.join(work, "source")
-    clone(source)
+    the repository, and Coterie installed or about to be. Pages that share this machine's network take turns, beside the others.
+    `release` is a directory with other sources, whose pages and files are taken."""
+    found = read(names, release or ROOT)
+    source = release or os.path.join(work, "source")
+    if not release:
+        clone(source)
     for path in files:
         shutil.copy2(path, source)
     layers, own = installed_system(files, binaries)
@@ -330,6 +335,14 @@ def running_pages(work: str, results: Results, names: list[str], files: list[str
                 lane.shutdown(waits, cancel_futures=True)
         for layer in own:
             remove(layer)
+
+
+def copy_previous_release(work: str, drops_strict: bool) -> str:
+    copy = pathlib.Path(work, "release")
+    shutil.copytree(releases.export(), copy, symlinks=True, ignore=shutil.ignore_patterns(".build"))
+    for page in copy.rglob("*.md") if drops_strict else ():
+        page.write_text(re.sub(r" --strict,?(?= )", "", page.read_text()))
+    return str(copy)
 
 
 def run_page(results, blocks, layers, own, source, work, binds):
@@ -386,7 +399,14 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("part", choices=["readme", "pages", "package", "installations", "dockerfile", "swiftpm", "ci", "all", "shell"])
     parser.add_argument("names", nargs="*")
     parser.add_argument("--binaries")
-    return parser.parse_args()
+    parser.add_argument("--previous", action="store_true")
+    parser.add_argument("--without-strict", action="store_true")
+    options = parser.parse_args()
+    if options.previous and (options.part != "pages" or not options.binaries):
+        parser.error("--previous needs pages and --binaries")
+    if options.without_strict and not options.previous:
+        parser.error("--without-strict needs --previous")
+    return options
 
 
 def run(options: argparse.Namespace, results: Results) -> None:
@@ -414,6 +434,10 @@ def run(options: argparse.Namespace, results: Results) -> None:
             if not glob.glob(ROOT + "/.build/package/*.deb"):
                 raise Failure("there is no package in .build/package (run scripts/package)")
             acceptance.run(pathlib.Path(work), pathlib.Path(ROOT, ".build"), results.checks)
+        elif options.previous:
+            release = copy_previous_release(work, options.without_strict)
+            with running_pages(work, results, options.names or all_pages(release), [], options.binaries, release):
+                pass
         elif options.part == "pages" and options.binaries:
             with running_pages(work, results, names, [], options.binaries):
                 pass

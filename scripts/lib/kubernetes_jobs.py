@@ -18,7 +18,7 @@ SQUARES = "import coterie\nwith coterie.Executor() as pool: print(sum(pool.map(l
 #: A job, and its serial form.
 EVERYDAY = {
     "standard input": ("seq 100 | coterie scatter --shards 4 --leaf 'wc -l' | awk '{n += $1} END {print n, NR}'", "echo $(seq 100 | wc -l) 4"),
-    "files in and out": ("coterie scatter --strict --files '*.txt' --out out --leaf 'sort $1 > $COTERIE_OUT/$1'; cat out/*", "sort a.txt; sort b.txt"),
+    "files in and out": ("coterie scatter --files '*.txt' --out out --leaf 'sort $1 > $COTERIE_OUT/$1'; cat out/*", "sort a.txt; sort b.txt"),
     "shipped file and setup": ("coterie scatter --file a.txt --setup 'cp a.txt c' --grid k=1,2 --leaf 'wc -l < c'", "wc -l < a.txt; wc -l < a.txt"),
     "detached": ("j=$(coterie scatter --detach --index 2 --leaf 'echo hi'); coterie gather wait $j >&2; coterie gather result $j", "echo hi; echo hi"),
     "cache": ("for n in 1 2; do coterie scatter --cache --files '*.txt' --leaf 'wc -l $1'; done", "for f in *.txt *.txt; do wc -l $f; done"),
@@ -48,7 +48,7 @@ print(coterie.connect().submit("sha256sum large.bin", index=1, files=["large.bin
 HURRY = "hurry"
 SAMPLES = 200
 PIPELINE = """
-stage() { coterie scatter --cache --strict --env HURRY=/shared/hurry "$@"; }
+stage() { coterie scatter --cache --env HURRY=/shared/hurry "$@"; }
 cd samples
 packed=$(stage --detach --files '*.in' --leaf '[ -e $HURRY ] || sleep 4; xz -c $1 > $COTERIE_OUT/$1.xz')
 sorted=$(stage --detach --each $packed --leaf 'xz -dc $1.xz | sort -n > $COTERIE_OUT/$1.sorted')

@@ -143,10 +143,10 @@ def add_level_4(client: Client) -> None:
 
 def add_finished_chain(client: Client) -> None:
     """`pieces` returns files. `stage` has a shard for each, `reused` refers to the results of `stage`, and `report` gets the files of both."""
-    run_job(client, "pieces", "--strict", "--args", "--leaf", 'echo "$1"; echo "part $1" > "$COTERIE_OUT/$1.txt"',
+    run_job(client, "pieces", "--args", "--leaf", 'echo "$1"; echo "part $1" > "$COTERIE_OUT/$1.txt"',
             "--merge", 'cat; mkdir "$COTERIE_OUT/all"; echo merged > "$COTERIE_OUT/all/note"', stdin="a\nb\n")
     for name in ("stage", "reused"):
-        run_job(client, name, "--strict", "--cache", "--from", "pieces", "--files", "*.txt",
+        run_job(client, name, "--cache", "--from", "pieces", "--files", "*.txt",
                 "--leaf", f'tr a-z A-Z < "$1" > "$COTERIE_OUT/$1.upper"; echo "$1" {RANDOM_NUMBER}')
     run_job(client, "report", "--from", "pieces", "--lines", "1", "--file-from", "pieces", "--file-from", "reused",
             "--leaf", 'read -r name; cat "$name.txt.upper"', "--merge", 'cat - all/note | tee "$COTERIE_OUT/report"')
@@ -234,7 +234,7 @@ def unfinished_node(programs: Path, directory: Path) -> Iterator[Node]:
         cluster.kill([worker.name], signal.SIGINT)
         client.run("cordon", node.name)
         submit(client, "first", "--index", "1", "--leaf", 'echo late > "$COTERIE_OUT/note"')
-        submit(client, "second", "--strict", "--from", "gone", "--file-from", "first", "--leaf", "cat - note")
+        submit(client, "second", "--from", "gone", "--file-from", "first", "--leaf", "cat - note")
         submit(client, "third", "--each", "first", "--after", "second", "--leaf", "cat note")
         submit(client, "refreshing", "--refresh", "--after", "first", *cached)
         client.run("gather", "delete", "gone")

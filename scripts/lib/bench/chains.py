@@ -97,8 +97,8 @@ def sum_by_key(cluster: Cluster, count: int, keys: int) -> tuple[float, float]:
     rows = [(f"k{rng.randrange(keys)}", rng.randrange(100)) for _ in range(count)]
     (cluster.directory / "in.csv").write_text("id,key,value\n" + "".join(f"{n},{key},{value}\n" for n, (key, value) in enumerate(rows)))
     began, peaks = time.monotonic(), list[float]()
-    parts = client.run("scatter", "--detach", "--strict", "--csv", "--shards", "16", "--input", "in.csv", "--leaf", PARTITION).strip()
-    with client.running("sums", "scatter", "--strict", "--from", parts, "--files", "*/", "--leaf", "echo $1 $(awk '{s += $1} END {print s}' $1/*)") as sums:
+    parts = client.run("scatter", "--detach", "--csv", "--shards", "16", "--input", "in.csv", "--leaf", PARTITION).strip()
+    with client.running("sums", "scatter", "--from", parts, "--files", "*/", "--leaf", "echo $1 $(awk '{s += $1} END {print s}' $1/*)") as sums:
         def sample() -> bool:
             peaks.extend(map(peak_memory, [sums.pid, node.process.pid, *(one["pid"] for one in hosts.pod_processes(node.data))]))
             return sums.poll() is not None

@@ -93,12 +93,12 @@ def short_commands(binaries: Path) -> list[Row]:
 
 
 def strict(binaries: Path) -> list[Row]:
-    """the CPU time that --strict adds to a short command in bash"""
+    """the CPU time that the default adds to a short command in bash with --no-strict"""
     count = 2_000
     cpu_seconds()
     with Cluster(binaries) as cluster:
         def cpu(flags: str) -> float:
             return costs(cluster, f"{commands(count)[0]} {flags}")[1]
 
-        added = statistics.median(cpu("--strict") - cpu("--shell bash") for _ in range(3))
-    return [Row("CPU ms that --strict adds to a short command in bash", 1000 * added / count, most=1.5)]
+        added = statistics.median(cpu("--shell bash") - cpu("--shell bash --no-strict") for _ in range(3))
+    return [Row("CPU ms that the default adds to a short command in bash with --no-strict", 1000 * added / count, most=1.5)]
