@@ -54,6 +54,19 @@ extension Integration {
             }
         }
 
+        @Test func aJobIsStrictUnlessItsOptionsSayOtherwise() async throws {
+            try await withCluster(1) { cluster in
+                let client = try await Cluster.connect(to: cluster.nodes[0].socket)
+                var options = ScatterOptions(retries: 0)
+                #expect(options.strict)
+                let strict = try await client.scatter("false | cat; echo done", over: .count(1), options: options)
+                #expect(try await strict.wait().state == .failed)
+                options.strict = false
+                let lenient = try await client.scatter("false | cat; echo done", over: .count(1), options: options)
+                #expect(try await lenient.output() == Array("done\n".utf8))
+            }
+        }
+
         @Test func aJobFailsIsRetriedAndIsCancelled() async throws {
             try await withCluster(1) { cluster in
                 let client = try await Cluster.connect(to: cluster.nodes[0].socket)

@@ -82,7 +82,7 @@ extension Integration {
                 if level >= 3 { try await expectCachedResultsAndRetries(node) }
                 if level >= 4 {
                     try await expectFailedChainsWithTheirDeletedSource(node)
-                    try await expectFinishedChains(node, of: release)
+                    try await expectFinishedChains(node)
                     try await expectRefreshedResultsSuperseded(node)
                 }
                 if level >= 5 { try await expectRowsAndReferences(node) }
@@ -155,7 +155,7 @@ extension Integration {
             // Each run of this leaf prints another number, so equal lines come from the cache.
             let stored = try await node.run("gather result cached").lines
             let again = try await run(
-                "scatter", "--cache", "--args", "--leaf", "echo $1 $(od -An -N8 -tu8 /dev/urandom)",
+                "scatter", "--no-strict", "--cache", "--args", "--leaf", "echo $1 $(od -An -N8 -tu8 /dev/urandom)",
                 input: "b\na\nc\n")
             #expect(stored.count == 2 && again.lines.prefix(2) == stored.reversed()[...], "\(stored) \(again)")
             #expect(again.lines.count == 3 && again.lines[2].hasPrefix("c "), "\(again)")
@@ -166,7 +166,7 @@ extension Integration {
             #expect(refused.code == 1 && refused.stderr.contains("wrong shards"), "\(refused)")
         }
 
-        private func expectFinishedChains(_ node: ReleaseFixture, of release: String) async throws {
+        private func expectFinishedChains(_ node: ReleaseFixture) async throws {
             func file(_ path: String) throws -> String {
                 try String(contentsOfFile: node.bench.directory + "/" + path, encoding: .utf8)
             }
@@ -180,11 +180,11 @@ extension Integration {
             #expect(try await node.run("gather result reused --out upper").lines == stored)
             #expect(try file("upper/b.txt.upper") == "PART B\n")
             let leaf = #"tr a-z A-Z < "$1" > "$COTERIE_OUT/$1.upper"; echo "$1" $(od -An -N8 -tu8 /dev/urandom)"#
-            // A stage of level 4 runs once more, because its keys now come from the files' digests.
-            let stage = "scatter --strict --cache --from pieces --files *.txt"
+            // The stage was strict, and runs once more under the checked shell.
+            let stage = "scatter --cache --from pieces --files *.txt"
             let renewed = try await node.run(stage, leaf: leaf).lines
             #expect(renewed.map { $0.prefix(6) } == ["a.txt ", "b.txt "])
-            if release != "7b2c6727" { #expect(renewed == stored) }
+            #expect(renewed != stored)
             #expect(try await node.run(stage, leaf: leaf).lines == renewed)
             let added = try await node.run(
                 "scatter --from report --lines 3 --file-from pieces --file-from reused",
@@ -205,7 +205,7 @@ extension Integration {
             let old = try await node.run("gather result superseded").lines
             try await node.run("gather delete refreshed")
             let new = try await node.run(
-                "scatter --cache --args", leaf: "echo fresh $(od -An -N8 -tu8 /dev/urandom)", input: "a\n")
+                "scatter --no-strict --cache --args", leaf: "echo fresh $(od -An -N8 -tu8 /dev/urandom)", input: "a\n")
             #expect(old.count == 1 && new.lines.count == 1 && new.lines != old, "\(old) \(new)")
         }
 
@@ -218,7 +218,7 @@ extension Integration {
             let file = try String(contentsOfFile: node.bench.directory + "/files/b.upper", encoding: .utf8)
             #expect(file == "READS B\n")
             let again = try await node.run(
-                "scatter --each samples --cache --min-success 0.6 --out again",
+                "scatter --no-strict --each samples --cache --min-success 0.6 --out again",
                 leaf: #"tr a-z A-Z < reads > "$COTERIE_OUT/$sample.upper"; "#
                     + #"echo "$sample" $(od -An -N8 -tu8 /dev/urandom)"#)
             #expect(again.lines == stored, "\(again)")
@@ -270,7 +270,8 @@ extension Integration {
                 #expect(try await node.run("gather result third").lines == ["late"])
                 // `refreshing` has superseded this result, although it never ran.
                 let old = try await node.run("gather result outdated").lines
-                let new = try await node.run("scatter --cache --index 1", leaf: "echo $(od -An -N8 -tu8 /dev/urandom)")
+                let new = try await node.run(
+                    "scatter --no-strict --cache --index 1", leaf: "echo $(od -An -N8 -tu8 /dev/urandom)")
                 #expect(old.count == 1 && new.lines.count == 1 && new.lines != old, "\(old) \(new)")
                 #expect(try await node.run("--json status").stdout.contains("unsentLogs"))
             }

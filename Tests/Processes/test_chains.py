@@ -351,7 +351,8 @@ def test_the_cache_survives_an_upgrade(new_cluster, programs, previous_programs)
     with new_cluster(programs=previous_programs) as cluster:
         def run(by, node, *sizes):
             done = Client(by, cluster.directory, node.socket).attempt(
-                "scatter", "--cache", "--args", "--leaf", "head -c $1 /dev/urandom | base64 -w0; echo", stdin="".join(f"{size}\n" for size in sizes))
+                "scatter", *["--no-strict"] * (by == programs), "--cache", "--args", "--leaf", "head -c $1 /dev/urandom | base64 -w0; echo",
+                stdin="".join(f"{size}\n" for size in sizes))
             assert done.returncode == 0, done.stderr
             return sorted(done.stdout.split())
 
@@ -396,7 +397,7 @@ def test_chains_survive_an_upgrade(new_cluster, programs, previous_programs):
         assert new.run("scatter", "--each", "stored", "--leaf", "cksum < $name") == expected
         new.run("upgrade", "finish")
         cluster.await_level()
-        assert new.run(*first, "--name", "reused", stdin=sheet) == expected
+        assert new.run(*first, "--no-strict", "--name", "reused", stdin=sheet) == expected
         before = sum(map(stored, cluster.nodes))
         for by, source in ((old, "stored"), (new, "reused")):
             check(by, source)
