@@ -208,7 +208,7 @@ OPTIONS = [
         aliases=("--csv", "--tsv"), http=Via("records=csv"), swift=Via("format: .csv"),
     ),
     Option(
-        "header", kinds.COUNT, "Number of header lines, which every shard gets.", Field(None), range=(0, 10_000),
+        "header", kinds.COUNT, "Number of header lines, which every shard gets; 0 says that the input is plain lines.", Field(None), range=(0, 10_000),
         group="RecordFlags", http=Via("header=N"),
     ),
     Option(
@@ -226,13 +226,12 @@ OPTIONS = [
     Option(
         "decompress", kinds.OVERRIDE, "Whether input in gzip, zstd, xz or bzip2 is decompressed.", Field(None), group="RecordFlags",
         cli=As(
-            help="Decompress gzip, zstd, xz or bzip2. This is the default unless plain lines are cut with --lines, --shards, --bytes or --args.",
-            note="by default without a sharder, or with a record option",
+            help="Decompress gzip, zstd, xz or bzip2. This is the default, except for plain lines with --shards 1.",
+            note="by default, except for plain lines with `--shards 1`",
         ),
-        manifest=TEXT_ONLY, http=Via("decompress=1", note="by default with a record option"),
+        manifest=TEXT_ONLY, http=Via("decompress=1", note="by default, except for one shard of plain lines"),
         swift=As(
-            help="Whether input in gzip, zstd, xz or bzip2 is decompressed. If nil, a file is, and so are records other than plain lines in "
-            "memory.",
+            help="Whether input in gzip, zstd, xz or bzip2 is decompressed. If nil, it is, except for one shard of plain lines in memory.",
             note="by default as in HTTP, and always a `.file`",
         ),
         python=As(note="by default as in HTTP"),

@@ -1,6 +1,7 @@
 // Expands the patterns of `--files`. The user quotes them so that the shell does not expand them, because a million
 // matches would not fit on a command line.
 import Glibc
+import EventLoop
 import Model
 
 /// Patterns are those of bash with `globstar`: `*`, `?`, `[…]`, `{a,b}`, a leading `~/`, and `**` for any number of
@@ -21,9 +22,10 @@ package struct FileGlob {
     private var found: [[UInt8]: Int] = [:]
     private var folders: [[UInt8]: Int] = [:]
     private var isLiteral: Bool = false
+    private var isBehindLink: Bool = false
     private var fixedNames = 0
     private var dangling: Set<[UInt8]> = []
-    /// Links to folders that `**` has not followed.
+    /// Links to folders that `**` has not followed, and in which it would have found more.
     private var linkedFolders: Set<[UInt8]> = []
 
     /// The regular files or the folders that match, sorted by bytes within each pattern, and each path once. Throws if a pattern matches nothing.
@@ -35,11 +37,12 @@ package struct FileGlob {
         var files: [ShardFile] = []
         var seen: Set<[UInt8]> = []
         var linkedFolders: Set<[UInt8]> = []
+        var plainFolders: Set<[UInt8]> = []
         var overshadowed: [(pattern: String, path: [UInt8])] = []
         for pattern in patterns {
             var glob = FileGlob(pattern: pattern, limit: limit, tree: tree)
             try glob.search()
-            glob.chooseKind(warn: warn)
+            plainFolders.formUnion(glob.chooseKind())
             if glob.isLiteral { overshadowed += glob.otherMatches().map { (pattern, $0) } }
             for path in glob.dangling.sorted(by: { $0.lexicographicallyPrecedes($1) }) where seen.insert(path).inserted
             {
@@ -61,6 +64,11 @@ package struct FileGlob {
             guard files.count <= limit else { throw glob.tooMany }
         }
         warnOfLinks(linkedFolders, beside: seen, warn: warn)
+        if let (name, count) = untouched(plainFolders, by: seen) {
+            warn(
+                "left out \(count == 1 ? "the folder" : "\(count) folders, such as") \(name) "
+                    + "(end the pattern with / to make each folder a shard, or with ?* to take only the files)")
+        }
         if let (pattern, path) = overshadowed.first(where: { !seen.contains($0.path) }) {
             warn(
                 "left out files such as \(String(decoding: path, as: UTF8.self).debugDescription): "
@@ -70,17 +78,21 @@ package struct FileGlob {
         return files
     }
 
-    /// Warns about the linked folders that were not followed, unless some pattern has matched a path in them.
-    private static func warnOfLinks(_ links: Set<[UInt8]>, beside paths: Set<[UInt8]>, warn: (String) -> Void) {
-        var skipped: Set<[UInt8]> = links
+    /// The number of folders in which no pattern has matched a path, and the quoted name of the first. Nil if there is none.
+    private static func untouched(_ folders: Set<[UInt8]>, by paths: Set<[UInt8]>) -> (name: String, count: Int)? {
+        var skipped: Set<[UInt8]> = folders
         for path in paths where !skipped.isEmpty {
             skipped.remove(path)
             for end in path.indices where path[end] == 47 { skipped.remove(Array(path[..<end])) }
         }
-        guard let first = skipped.min(by: { $0.lexicographicallyPrecedes($1) }) else { return }
-        let name: String = String(decoding: first, as: UTF8.self).debugDescription
+        guard let first = skipped.min(by: { $0.lexicographicallyPrecedes($1) }) else { return nil }
+        return (String(decoding: first, as: UTF8.self).debugDescription, skipped.count)
+    }
+
+    private static func warnOfLinks(_ links: Set<[UInt8]>, beside paths: Set<[UInt8]>, warn: (String) -> Void) {
+        guard let (name, count) = untouched(links, by: paths) else { return }
         warn(
-            "left out \(skipped.count == 1 ? "the linked folder" : "\(skipped.count) linked folders, such as") \(name) "
+            "left out \(count == 1 ? "the linked folder" : "\(count) linked folders, such as") \(name) "
                 + "(a search below a folder follows no links: name the link, or match it with *)")
     }
 
@@ -107,18 +119,16 @@ package struct FileGlob {
         CoterieError(.tooLarge, "more than \(limit) files match \(pattern)", hint: "split them into several jobs")
     }
 
-    private mutating func chooseKind(warn: (String) -> Void) {
-        guard !isLiteral, let first = folders.keys.min(by: { $0.lexicographicallyPrecedes($1) }) else { return }
+    /// Decides whether the pattern yields files or folders. Returns the folders that the user may have meant too.
+    private mutating func chooseKind() -> [[UInt8]] {
+        guard !isLiteral, !folders.isEmpty else { return [] }
         // A pattern with `**` also matches the folders that it passes through, so those matches do not count.
         let isRecursive: Bool = pattern.pathComponents().contains("**")
-        if pattern.utf8.last == 47 || found.isEmpty && !isRecursive {
-            found = folders
-        } else if !isRecursive, pattern.pathComponents().last == "*" {
-            let name: String = String(decoding: first, as: UTF8.self).debugDescription
-            warn(
-                "left out \(folders.count == 1 ? "the folder" : "\(folders.count) folders, such as") \(name) "
-                    + "(end the pattern with / to make each folder a shard)")
+        guard pattern.utf8.last == 47 || found.isEmpty && !isRecursive else {
+            return !isRecursive && pattern.pathComponents().last == "*" ? Array(folders.keys) : []
         }
+        found = folders
+        return []
     }
 
     private var hasWildcards: Bool { pattern.utf8.contains { "*?".utf8.contains($0) } }
@@ -195,10 +205,29 @@ package struct FileGlob {
                 try walk(rest, from: path + slash)
             } else if entry.mayBeDirectory, kind(of: path) == S_IFDIR {
                 try walk(parts, from: path + "/")
-            } else if entry.mayBeLink, kind(of: path, followingLinks: true) == S_IFDIR {
+            } else if entry.mayBeLink, kind(of: path, followingLinks: true) == S_IFDIR,
+                hidesMatches(link: path, parts)
+            {
                 linkedFolders.insert(Array(path.utf8))
             }
         }
+    }
+
+    /// Whether `**` would find more behind a link to a folder. It would not if the link leads to a place beside it, which
+    /// is searched anyway, as `latest` or a virtual environment's `lib64` do.
+    private func hidesMatches(link: String, _ parts: ArraySlice<String>) -> Bool {
+        guard tree == nil, !isBehindLink else { return true }
+        let parent: String = String(link.dropLast(link.pathComponents().last?.count ?? 0)) + "."
+        if let target = realPath(link)?.pathComponents(), let here = realPath(parent)?.pathComponents(),
+            target.starts(with: here), !target.dropFirst(here.count).contains(where: { $0.hasPrefix(".") })
+        {
+            return false
+        }
+        // With a limit of 0, the search throws at the first file.
+        var glob = FileGlob(pattern: pattern, limit: 0, tree: nil)
+        glob.isBehindLink = true
+        guard (try? glob.walk(parts, from: link + "/")) != nil else { return true }
+        return !glob.linkedFolders.isEmpty || !glob.dangling.isEmpty || pattern.utf8.last == 47
     }
 
     /// The pattern with its braces expanded.

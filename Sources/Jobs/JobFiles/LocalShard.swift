@@ -35,8 +35,7 @@ package enum LocalShard: Sendable {
             guard !file.head.path.isEmpty else {
                 throw CoterieError(.badInput, "the folder \(file.path) cannot be a shard", hint: "give it by its name")
             }
-            let tree = try ProjectTree(file.path, at: file.head.path)
-            try tree.check(isStrict: isStrict)
+            let tree = try ProjectTree(file.path, at: file.head.path, isStrict: isStrict)
             tree.warnings.forEach(warn)
             return .bundle(ShardBundle(folder: file.head.path), tree.files)
         }
@@ -54,8 +53,7 @@ package enum LocalShard: Sendable {
         var rows: SampleSheet.Rows = sheet.rows
         while sheet.hasFileColumns, let row = rows.next() {
             for named in row.paths where trees[named.key] == nil {
-                let tree: ProjectTree = try tree(of: named, in: sheet, line: row.line)
-                try tree.check(isStrict: spec.strict)
+                let tree: ProjectTree = try tree(of: named, in: sheet, line: row.line, isStrict: spec.strict)
                 tree.warnings.forEach(warn)
                 trees[named.key] = tree.files
             }
@@ -63,10 +61,11 @@ package enum LocalShard: Sendable {
         return [.rows(sheet, trees)]
     }
 
-    private static func tree(of named: SampleSheet.NamedPath, in sheet: SampleSheet, line: Int) throws(CoterieError)
+    private static func tree(of named: SampleSheet.NamedPath, in sheet: SampleSheet, line: Int, isStrict: Bool)
+        throws(CoterieError)
         -> ProjectTree
     {
-        do { return try ProjectTree(named.path, at: named.place) } catch {
+        do { return try ProjectTree(named.path, at: named.place, isStrict: isStrict) } catch {
             let isMissing: Bool = !named.path.isAbsolutePath && fileStatus(named.path) == nil
             throw CoterieError(
                 error.code, "\(sheet.name), line \(line), column \(named.column): \(error.message)",

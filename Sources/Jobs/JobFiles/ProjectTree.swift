@@ -35,30 +35,33 @@ package struct TreeFile: Hashable, Sendable {
     }
 }
 
-/// A list of files to ship or return. The initializers block. Links are never followed below a directory that the user
-/// has named: a link that stays inside the directory is kept, with a relative target, and any other link is left out
-/// with a warning. In a command's output, a link that leads outside is replaced by its content.
+/// A list of files to ship or return. The initializers block. Below a directory that the user has named, a link that
+/// stays inside the directory is kept, with a relative target. For a strict job, a link to a file elsewhere is replaced by
+/// that file, and other links that lead outside are refused. For other jobs they are all left out with a warning. In a
+/// command's output, a link that leads outside is replaced by its content.
 package struct ProjectTree: Sendable {
     /// The files, sorted by the bytes of their paths, so that a directory precedes its contents. Hard links come last.
     package private(set) var files: [TreeFile] = []
     /// Warnings, each with its remedy, such as those about files that were left out although no `.gitignore` excludes
     /// them.
     package private(set) var warnings: [String] = []
-    /// The subset of ``warnings`` about files that the user may have meant to ship, which are errors in a strict job.
-    /// It excludes the warnings about keys, sockets and ambiguous base names.
-    package private(set) var doubts: [String] = []
 
     private static let fileLimit = 1_000_000
     private static let depthLimit = 200
     private static let pipeBytes = 256 << 20
 
     private var base: String?
+    private var isStrict: Bool = false
+    /// The client's name of the option that ships a path.
+    private var fileOption: String = "--file"
     /// The files found so far, by path. Paths are bytes, because strings treat different Unicode forms of an accented
     /// letter as equal.
     private var listed: [[UInt8]: TreeFile] = [:]
 
     /// The links that are shipped as links, and whose target exists on this machine.
     private var links: [(shown: String, place: [UInt8], target: [UInt8])] = []
+    /// The links that lead outside, and not to a file that is shipped in their place. The user may yet name them.
+    private var outwardLinks: [(place: [UInt8], doubt: String)] = []
 
     /// A directory that is being listed.
     private struct Folder {
@@ -72,6 +75,7 @@ package struct ProjectTree: Sendable {
         /// to results elsewhere.
         var isOutput = false
         var isShard: Bool = false
+        var isWorkdir: Bool = false
         /// The folders whose links have led to this one, for detecting cycles.
         var outer: [[String]] = []
     }
@@ -82,12 +86,15 @@ package struct ProjectTree: Sendable {
     ///   - paths: files and folders. Each is placed at its ``shippedPath(of:)``. A file such as `data/a.txt` is also
     ///     placed under its base name, `a.txt`, unless several files would get that name.
     ///   - base: where relative paths start, if not in the current directory.
-    package init(workdir: String? = nil, files paths: [String] = [], base: String? = nil) throws(CoterieError) {
-        self.base = base
+    package init(
+        workdir: String? = nil, files paths: [String] = [], base: String? = nil, isStrict: Bool = false,
+        fileOption: String = "--file"
+    ) throws(CoterieError) {
+        (self.base, self.isStrict, self.fileOption) = (base, isStrict, fileOption)
         if let workdir {
             let root: String = try ProjectTree.directory(located(workdir))
-            let filter = try ProjectFilter(in: root, warnings: &doubts)
-            try list(Folder(shown: workdir, root: root.pathComponents(), place: []), at: [], filter)
+            let filter = try ProjectFilter(in: root, warnings: &warnings)
+            try list(Folder(shown: workdir, root: root.pathComponents(), place: [], isWorkdir: true), at: [], filter)
         }
         var nested: [[String]] = []
         for path in paths {
@@ -95,14 +102,15 @@ package struct ProjectTree: Sendable {
             if try addNamed(located(path), at: place), place.count > 1 { nested.append(place) }
         }
         sort()
-        findLinksWithoutTarget()
+        try checkLinks()
         addBaseNames(of: nested)
         listed = [:]
     }
 
     /// Lists one file or folder of a shard, which the leaf gets at `place`. The parent folders of `place` get no
     /// entries.
-    init(_ path: String, at place: String) throws(CoterieError) {
+    init(_ path: String, at place: String, isStrict: Bool) throws(CoterieError) {
+        self.isStrict = isStrict
         guard let resolved = realPath(path), let info = fileStatus(resolved), access(resolved, R_OK) == 0 else {
             throw cannotRead(path.debugDescription)
         }
@@ -115,7 +123,7 @@ package struct ProjectTree: Sendable {
         default: throw CoterieError(.badInput, "\(path.debugDescription) is a socket, a pipe or a device")
         }
         sort()
-        findLinksWithoutTarget()
+        try checkLinks()
         listed = [:]
     }
 
@@ -127,11 +135,6 @@ package struct ProjectTree: Sendable {
         sort()
         for index in files.indices { files[index].entry.modified = nil }
         listed = [:]
-    }
-
-    /// Throws for a strict job if something is missing that the user may have meant to ship.
-    package func check(isStrict: Bool) throws(CoterieError) {
-        if isStrict, let doubt = doubts.first { throw CoterieError(doubt: doubt) }
     }
 
     /// Where a leaf finds a file: under the same path if that is relative and has no `..`, and otherwise under its base name.
@@ -156,17 +159,21 @@ package struct ProjectTree: Sendable {
         files = listed.sorted { $0.key.lexicographicallyPrecedes($1.key) }.map(\.value)
     }
 
-    /// Adds a warning for each link whose target is not shipped, and then appends ``doubts`` to ``warnings``.
-    private mutating func findLinksWithoutTarget() {
+    /// Reports the links that are left out, and those whose target is not shipped. The latter are no error: the user has
+    /// excluded the target, and a command that opens the link fails.
+    private mutating func checkLinks() throws(CoterieError) {
+        for link in outwardLinks where listed[link.place] == nil {
+            guard !isStrict else { throw CoterieError(doubt: link.doubt) }
+            warnings.append(link.doubt)
+        }
         for link in links where listed[link.target] == nil {
             guard case .link? = listed[link.place]?.entry.kind else { continue }
             let target: String = String(decoding: link.target, as: UTF8.self).debugDescription
-            doubts.append(
+            warnings.append(
                 "the link \(link.shown.debugDescription) leads nowhere in a leaf, because \(target) is not shipped "
-                    + "(name the link with --file)")
+                    + "(name the link with \(fileOption))")
         }
-        links = []
-        warnings += doubts
+        (links, outwardLinks) = ([], [])
     }
 
     // MARK: - What the user has named
@@ -245,10 +252,10 @@ package struct ProjectTree: Sendable {
                 leaveOut(shown, "it is a node's data directory (add it to .gitignore)")
             case S_IFDIR:
                 try add(place, .directory, info, from: .path(path))
-                let innerFilter: ProjectFilter? = try filter?.entering(name, warnings: &doubts)
+                let innerFilter: ProjectFilter? = try filter?.entering(name, warnings: &warnings)
                 try list(folder, at: inner + [name], innerFilter)
             case S_IFREG where !folder.isOutput && KeyDetection.isKey(path, name: name, size: info.st_size):
-                leaveOut(shown, "it looks like a Coterie key (name it with --file to ship it anyway)")
+                leaveOut(key: shown)
             case S_IFREG: try add(place, .file(bytes: UInt64(info.st_size)), info, from: .path(path))
             case S_IFLNK:
                 guard let written = linkTarget(path) else { throw cannotRead(shown) }
@@ -260,16 +267,33 @@ package struct ProjectTree: Sendable {
                 } else if folder.isOutput {
                     try addContent(ofLink: path, to: written, shown: shown, at: place, in: folder)
                 } else {
-                    let remedy: String =
-                        folder.isShard
-                        ? "copy it in, or name it in a file column of --rows" : "name it with --file instead"
-                    doubts.append(
-                        "left out \(shown.debugDescription): the link leads out of the folder, to \(written.debugDescription) (\(remedy))"
-                    )
+                    try add(outwardLink: path, to: written, shown: shown, at: place, in: folder)
                 }
             default: leaveOut(shown, "it is a socket, a pipe or a device")
             }
         }
+    }
+
+    private mutating func add(
+        outwardLink path: String, to written: String, shown: String, at place: ArraySlice<String>, in folder: Folder
+    ) throws(CoterieError) {
+        let info: stat? = fileStatus(path, followingLinks: true)
+        if isStrict, let info, info.kind != S_IFDIR {
+            guard info.kind == S_IFREG else { return leaveOut(shown, "it is a socket, a pipe or a device") }
+            guard let file = realPath(path), access(file, R_OK) == 0 else { throw cannotRead(shown) }
+            let name: String = file.pathComponents().last ?? ""
+            guard !KeyDetection.isKey(file, name: name, size: info.st_size) else { return leaveOut(key: shown) }
+            return try add(place, .file(bytes: UInt64(info.st_size)), info, from: .path(file))
+        }
+        let remedy: String =
+            info == nil
+            ? "nothing is there, so mend or remove the link"
+            : folder.isShard
+                ? "copy it in, or name it in a file column of a sample sheet" : "name it with \(fileOption) instead"
+        let doubt: String =
+            "left out \(shown.debugDescription): the link leads out of the folder, to \(written.debugDescription) "
+            + "(\(remedy)\(folder.isWorkdir ? ", or add it to .gitignore" : ""))"
+        outwardLinks.append((Array(place.joined(separator: "/").utf8), doubt))
     }
 
     private mutating func note(link path: String, shown: String, at place: ArraySlice<String>, in folder: Folder) {
@@ -310,6 +334,10 @@ package struct ProjectTree: Sendable {
         if isPlain { return written }
         let names: [String] = inner.map { _ in ".." } + resolved.dropFirst(root.count)
         return names.isEmpty ? "." : names.joined(separator: "/")
+    }
+
+    private mutating func leaveOut(key path: String) {
+        leaveOut(path, "it looks like a Coterie key (name it with \(fileOption) to ship it anyway)")
     }
 
     private mutating func leaveOut(_ path: String, _ reason: String) {

@@ -56,6 +56,8 @@ package struct SampleSheet: Sendable {
     private var fileColumns: Set<Int> = []
     /// The kinds of warning that have been reported, so that each is reported only once.
     private var reported: Set<String> = []
+    /// The number of rows that begin with `#`, and the line of the first.
+    private var comments: (count: Int, line: Int)?
 
     /// - Parameter name: the file's name, for messages.
     package init(_ bytes: [UInt8], name: String = "the sample sheet", for spec: ScatterGatherSpec) throws(CoterieError)
@@ -79,6 +81,13 @@ package struct SampleSheet: Sendable {
         }
         guard rowCount > 0 else { throw empty }
         try findMissing(spec.fileColumns, header)
+        // If all rows begin so, the first column has values such as colours.
+        if let comments, comments.count < rowCount {
+            warnOnce(
+                "comment", line: comments.line,
+                "the row begins with #, but is a shard (remove it if it is a comment, or else put another column first)"
+            )
+        }
         if spec.strict, let doubt { throw CoterieError(doubt: doubt) }
         findMisspelled(in: spec)
     }
@@ -196,20 +205,29 @@ package struct SampleSheet: Sendable {
             row.cells.reduce(0, { $0 + $1.utf8.count }) + variables.reduce(0, { $0 + $1.utf8.count })
                 <= DelimitedText.rowBytes
         else { throw text.longRow(at: row.line) }
-        if row.cells[0].hasPrefix("#") {
-            warnOnce("comment", line: row.line, "the row begins with #, but is a shard (remove it if it is a comment)")
-        }
-        if ["total", "totals", "grand total", "sum"].contains(row.cells[0].lowercased()) {
+        if row.cells[0].hasPrefix("#") { comments = ((comments?.count ?? 0) + 1, comments?.line ?? row.line) }
+        if SampleSheet.isTotal(row.cells) {
             warnOnce("total", line: row.line, "the row looks like a total, but is a shard (remove it if it is one)")
         }
         for (index, cell) in row.cells.prefix(titles.count).enumerated() where !cell.isEmpty {
             if titles[index].isEmpty {
                 warnOnce(
-                    "unnamed \(index)", line: header.line, "column \(index + 1) has no name, so it sets no variable")
+                    "unnamed \(index)", line: header.line, "column \(index + 1) has no name, so it sets no variable",
+                    isDoubt: false)
             } else if cell.first?.isWhitespace == true || cell.last?.isWhitespace == true {
-                warnOnce("space", line: row.line, "\(SampleSheet.shown(cell)) keeps the white space at its ends")
+                // It changes a name or a path, but not the sense of a note.
+                let isProse: Bool = !fileColumns.contains(index) && SampleSheet.trimmed(cell).contains(" ")
+                warnOnce(
+                    "space \(isProse)", line: row.line,
+                    "\(SampleSheet.shown(cell)) keeps the white space at its ends (remove it)", isDoubt: !isProse)
             }
         }
+    }
+
+    /// A total has a label and otherwise only numbers. In lower case, `sum` is more likely the name of an operation.
+    private static func isTotal(_ cells: [String]) -> Bool {
+        (["total", "totals", "grand total", "sum"].contains(cells[0].lowercased()) && cells[0] != "sum")
+            && cells.count > 1 && !cells.dropFirst().contains { $0.contains(where: \.isLetter) }
     }
 
     /// Warns if a quoted cell seems to contain whole rows. A stray quote, as in `"5 inch`, makes one cell of everything

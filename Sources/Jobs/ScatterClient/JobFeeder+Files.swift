@@ -85,7 +85,7 @@ extension JobFeeder {
     package func write(whole input: [UInt8], for spec: ScatterGatherSpec) async throws(CoterieError) {
         guard spec.shardsAreRows else { return try await write(input) }
         let sheet = try SampleSheet(input, for: spec)
-        notes += sheet.warnings.map(InputWarning.sampleSheet)
+        notes += sheet.warnings
         let combinations: Int = spec.shardsPerInput
         for row in sheet.rows {
             try await write(row.bundle.encoded)

@@ -24,6 +24,7 @@ public final class JobFeeder {
 
     private let handle: JobHandle
     private let format: RecordFormat
+    private let client: JobClient
     private let files: [Blob]
     /// Set if the feeder runs in the job's root, which passes on another job's output as input. Each feed command
     /// starts as a copy of this value. Nil in a client.
@@ -59,16 +60,19 @@ public final class JobFeeder {
     /// - Parameter isReplay: if true, the input is compared with what an earlier upload has already committed, and only
     ///   the rest is stored. Input that differs is refused with `conflict`.
     /// - Parameter fromRoot: the epoch of the root that feeds the job, and the shard size if the root has chosen it.
+    /// - Parameter client: whose names of options the warnings use. A root does not know who has submitted its job.
     public init(
         _ handle: JobHandle, format: RecordFormat = .lines, files: [Blob] = [], isReplay: Bool = false,
-        fromRoot: ScatterJobCommand.Feed? = nil
+        fromRoot: ScatterJobCommand.Feed? = nil, client: JobClient = .commandLine
     ) {
         sendsOnlyFiles = handle.job.chain.input != nil && fromRoot == nil
         (self.handle, self.format, self.files) = (handle, sendsOnlyFiles ? .lines : format, files)
-        self.fromRoot = fromRoot
+        (self.fromRoot, self.client) = (fromRoot, client)
         replay = isReplay && !sendsOnlyFiles ? InputReplay() : nil
         let shardBytes: UInt64 = fromRoot?.shardBytes ?? 0
-        sharder = Sharder(shardBytes > 0 ? .bytes(shardBytes) : handle.job.spec.sharder, format: self.format)
+        sharder = Sharder(
+            shardBytes > 0 ? .bytes(shardBytes) : handle.job.spec.sharder, format: self.format,
+            isChecked: handle.job.rules == .checked)
         cutter = PieceCutter(handle.job.spec.shardsAreFiles ? .fileShard : .plain)
         checksArguments = handle.job.spec.cache && handle.job.spec.sharder == .arguments
         timer = LoopTimer(loop: handle.loop)
@@ -85,12 +89,14 @@ public final class JobFeeder {
     }
 
     /// Warnings about the input that do not come from the sharder, such as those about a sample sheet.
-    package var notes: [InputWarning] = []
+    package var notes: [String] = []
     /// Collects the rows of shards that are files. Set it before the first write, if the cluster can store rows.
     package var rows: RowList?
     /// Says which nodes store the data to which a range of shards refers.
     package var homes: (Range<Int>) -> [ShardHome] = { _ in [] }
-    public var warnings: [InputWarning] { sharder.warnings + notes }
+    public var warnings: [String] { sharder.warnings.map(text) + notes }
+    /// Whether the input was refused before any shard could run.
+    package private(set) var isRefusedAtStart: Bool = false
     private var hasRoom: Bool { storing.count < JobFeeder.segmentsInFlight }
     private var position: Int { sealed.endByte + bytes.count }
 
@@ -100,6 +106,7 @@ public final class JobFeeder {
             throw CoterieError(
                 .badInput, "gather \(handle.id) takes its input from another job", hint: "send an empty body")
         }
+        if position == 0 { try refusing { () throws(CoterieError) in try format.check(beginning: input, for: client) } }
         if head.count < (format.headerLines > 0 ? JobFeeder.headerLimit : 3) {
             head += input.prefix(JobFeeder.headerLimit)
         }
@@ -114,9 +121,9 @@ public final class JobFeeder {
                 part.withUnsafeBytes { sharder.feed($0) { add($0, part, at: start) } }
             }
             lastByte = part.last ?? lastByte
+            try refuseDoubts()
             if cutter.isAtBoundary { try await sealIfFull() }
         }
-        try refuseDoubts()
         try sealSoon()
     }
 
@@ -124,7 +131,22 @@ public final class JobFeeder {
     package func resizeShards(to bytes: Int) { sharder.resize(to: UInt64(bytes)) }
 
     private func refuseDoubts() throws(CoterieError) {
-        if handle.job.spec.strict, let doubt = sharder.warnings.first { throw CoterieError(doubt: doubt.description) }
+        guard handle.job.spec.strict, let doubt = sharder.doubt else { return }
+        try refusing { () throws(CoterieError) in throw CoterieError(.badInput, text(of: doubt)) }
+    }
+
+    private func refusing(_ check: () throws(CoterieError) -> Void) throws(CoterieError) {
+        do { try check() } catch {
+            timer.stop()
+            isRefusedAtStart = sealed.endShard == 0
+            throw error
+        }
+    }
+
+    private func text(of warning: InputWarning) -> String {
+        let spec: ScatterGatherSpec = handle.job.spec
+        return warning.text(
+            for: client, takesHeader: spec.sharder != .arguments && (!spec.streamLeaf || spec.streamFrames))
     }
 
     /// The rest of the present shard is a tar archive. For jobs whose shards are files.
@@ -170,7 +192,7 @@ public final class JobFeeder {
             var forLaterStages = JobNotes()
             forLaterStages.warnings = warnings.map {
                 // The text may quote the input, which the job's public document must not.
-                StageWarning("its input or files caused a warning", labelled: $0.description)
+                StageWarning("its input or files caused a warning", labelled: $0)
             }
             try await handle.record(forLaterStages)
         }
@@ -179,7 +201,7 @@ public final class JobFeeder {
         progressed.signal()
         try await committer?.value()
         guard fromRoot == nil, !handle.job.chain.sources.isEmpty else { return }
-        notes += ((try? await handle.outline().sourceWarnings()) ?? []).map(InputWarning.source)
+        notes += (try? await handle.outline().sourceWarnings()) ?? []
     }
 
     private func add(_ range: ShardRange, _ input: ArraySlice<UInt8>, at start: Int) {
@@ -202,7 +224,7 @@ public final class JobFeeder {
         guard let warning = handle.job.spec.cacheWarning(about: value, in: "an argument", remedy: "--files") else {
             return
         }
-        notes.append(.cache(warning))
+        notes.append(warning)
         checksArguments = false
     }
 
@@ -318,7 +340,7 @@ public final class JobFeeder {
             }
             feed.isLast = isFinished && storing.isEmpty
             if feed.isLast { feed.rows = rows?.blobs ?? [] }
-            if feed.isLast, fromRoot != nil { feed.warnings = warnings.map(\.description) }
+            if feed.isLast, fromRoot != nil { feed.warnings = warnings }
             isCommitting = true
             progressed.signal()
             if replay == nil { try await handle.send(.feed(feed)) } else { try await sendComparing(feed) }

@@ -55,6 +55,23 @@ extension UnsafeRawBufferPointer {
         return limit - left
     }
 
+    /// The start of a line from `start` on, before which all lines are complete and have `byte` an even number of times.
+    /// It is at most one word before the first line of which that is not true.
+    func skipLines(withPairsOf byte: UInt8, from start: Int) -> Int {
+        let ones: UInt64 = 0x0101_0101_0101_0101
+        var offset: Int = find(byte, from: start) ?? count
+        var carry: UInt64 = 0
+        while offset &+ 8 <= count {
+            let word: UInt64 = word(at: offset)
+            // The multiplication gives each byte the number of occurrences up to it.
+            let isOdd: UInt64 = (((equalBytes(byte, in: word) >> 7) &* ones) ^ carry) & ones
+            guard isOdd & (equalBytes(10, in: word) >> 7) == 0 else { break }
+            carry = UInt64(bitPattern: Int64(bitPattern: isOdd << 7) >> 63)
+            offset &+= 8
+        }
+        return findLast(10, in: start..<offset).map { $0 + 1 } ?? start
+    }
+
     @inline(__always)
     private func word(at offset: Int) -> UInt64 {
         UInt64(littleEndian: loadUnaligned(fromByteOffset: offset, as: UInt64.self))

@@ -14,21 +14,14 @@ struct CSVScanner: Sendable {
     /// A row has ended with CR, and an LF may follow.
     private var isAfterReturn = false
     private var hasJustClosed = false
-    private var fieldHasBreak = false
     private var quoteStart: UInt64 = 0
-
-    /// Whether text has followed a closing quote. No CSV writer produces that.
-    private(set) var isMalformed = false
-    /// The position of the first quoted field that contains a line feed. A field is not recorded once `isMalformed` is
-    /// set.
-    private(set) var firstMultilineField: UInt64?
 
     init(delimiter: UInt8?, headerRows: Int) {
         self.delimiter = delimiter
         rowsToDetect = max(1, headerRows)
     }
 
-    var hasSeenDelimiter: Bool { counts.contains { $0 > 0 } }
+    private var hasSeenDelimiter: Bool { counts.contains { $0 > 0 } }
     /// The position of the quote that is open now.
     var openQuote: UInt64? { isQuoted ? quoteStart : nil }
 
@@ -42,18 +35,12 @@ struct CSVScanner: Sendable {
                 return endRow()
             }
             if isQuoted {
-                guard let found = bytes.find(CSVCell.quote, 10, 10, from: offset) else { break }
+                guard let found = bytes.find(CSVCell.quote, from: offset) else { break }
                 offset = found + 1
-                if bytes[found] == 10 {
-                    fieldHasBreak = true
-                } else {
-                    isQuoted = false
-                    quoteOpens = true
-                    hasJustClosed = true
-                }
+                (isQuoted, quoteOpens, hasJustClosed) = (false, true, true)
                 continue
             }
-            if hasJustClosed, bytes[offset] != CSVCell.quote { endQuotedField(before: bytes[offset]) }
+            if bytes[offset] != CSVCell.quote { hasJustClosed = false }
             let found: Int = bytes.find(CSVCell.quote, 10, 13, from: offset) ?? bytes.count
             if found > offset { quoteOpens = isDelimiter(bytes[found - 1]) }
             if delimiter == nil { count(bytes[offset..<found]) }
@@ -80,13 +67,6 @@ struct CSVScanner: Sendable {
         for (index, candidate) in CSVCell.delimiters.enumerated() {
             counts[index] += bytes.count { $0 == candidate }
         }
-    }
-
-    private mutating func endQuotedField(before byte: UInt8) {
-        if byte != 10, byte != 13, !isDelimiter(byte) { isMalformed = true }
-        if fieldHasBreak, !isMalformed, firstMultilineField == nil { firstMultilineField = quoteStart }
-        hasJustClosed = false
-        fieldHasBreak = false
     }
 
     private mutating func endRow() -> Bool {

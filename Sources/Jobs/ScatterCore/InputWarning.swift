@@ -1,7 +1,11 @@
 // Signs that the input is not what the job's record format assumes.
+import Model
 import Wire
 
 public enum InputWarning: Hashable, Sendable, CustomStringConvertible {
+    /// What separates the columns of a table.
+    public enum TableKind: Hashable, Sendable { case delimited, spaced, oneColumn }
+
     /// The input is not text that can be split into records.
     case foreign(ForeignFormat)
     /// Lines end with a carriage return alone.
@@ -19,11 +23,10 @@ public enum InputWarning: Hashable, Sendable, CustomStringConvertible {
     case multilineCSV(at: UInt64)
     /// CSV ends inside the quotes that open at this position.
     case unclosedQuote(at: UInt64)
-    case sampleSheet(String)
-    /// The job depends on something that the keys of the result cache do not cover, such as a file on the host.
-    case cache(String)
-    /// A warning about data that the job takes from another job.
-    case source(String)
+    /// The input is split as plain lines, but this row has the names of a table's columns.
+    case table(headerRow: Int, TableKind)
+    /// The input is split without regard to the records of this format.
+    case sequences(SequenceFormat)
 
     /// The reason why input with these first bytes cannot be split into records; nil if it can be split.
     init?(beginning: [UInt8], records: RecordFormat.Records) {
@@ -34,103 +37,72 @@ public enum InputWarning: Hashable, Sendable, CustomStringConvertible {
         self = .foreign(format)
     }
 
-    public var description: String {
+    /// Whether all of the input is one record, which no sharder cuts.
+    var isAboutOneRecord: Bool { [.carriageReturns, .noZeroByte, .noRecordStart].contains(self) }
+
+    public var description: String { text(for: .commandLine, takesHeader: true) }
+
+    /// The warning and its remedy, with the options as this client spells them.
+    /// - Parameter takesHeader: false if the shards are arguments or the lines of a stream leaf.
+    public func text(for client: JobClient, takesHeader: Bool) -> String {
+        func option(_ commandLine: String, _ field: String, http: String, swift: String? = nil) -> String {
+            switch client {
+            case .commandLine: commandLine
+            case .manifest: field
+            case .http: http
+            case .swift: swift ?? field
+            }
+        }
+        func header(_ rows: Int) -> String { option("--header \(rows)", "header: \(rows)", http: "header=\(rows)") }
+        let csv: String = option("--csv", "csv: true", http: "records=csv", swift: "format: .csv")
+        let asLines: String = "\(header(0)) to cut it as plain lines"
         switch self {
-        case .sampleSheet(let text), .cache(let text), .source(let text): text
         case .foreign(.compressed(let format)):
-            "the input is compressed with \(format.rawValue), but is cut as if it were text "
-                + "(decompress it first, or give the job the option --decompress)"
+            let decompress: String = option("--decompress", "decompress: true", http: "decompress=1")
+            return "the input is compressed with \(format.rawValue), but is cut as if it were text "
+                + "(decompress it first, or give the job the option \(decompress))"
         case .foreign(.binary(let name, let remedy)):
-            "the input is \(name), but is cut as if it were text (\(remedy); to pass it on whole, ask for one shard)"
+            return "the input is \(name), but is cut as if it were text "
+                + "(\(remedy); ask for one shard to pass it on whole, or use \(asLines))"
         case .foreign(let encoding):
-            "the input is \(encoding.name), so its shards are unreadable pieces (\(encoding.remedy))"
+            return "the input is \(encoding.name), so its shards are unreadable pieces (\(encoding.remedy))"
         case .carriageReturns:
-            "the lines of the input end with a carriage return alone, so all of it is one record "
+            return "the lines of the input end with a carriage return alone, so all of it is one record "
                 + #"(convert it with: tr '\r' '\n')"#
-        case .noZeroByte: "the input has lines but no zero byte, so all of it is one record (leave out -0)"
+        case .noZeroByte:
+            let null: String = option("-0", "nulTerminated", http: "records=nul")
+            return "the input has lines but no zero byte, so all of it is one record (leave out \(null))"
         case .noRecordStart:
-            "no line of the input begins with the text of --record-start, so all of it is one record (check that text)"
+            let start: String = option("--record-start", "recordStart", http: "records=start")
+            return "no line of the input begins with the text of \(start), so all of it is one record (check that text)"
         case .incompleteRecord(let lines, let whole):
-            "the last record of the input has only \(lines) of its \(whole) lines "
+            return "the last record of the input has only \(lines) of its \(whole) lines "
                 + "(check whether the input is truncated, or has a header or blank lines)"
         case .lateColumnNames(let row):
-            "the column names seem to be in row \(row) of the input, but only row 1 goes to every shard "
-                + "(use --header \(row), or --header 1 if that is intended)"
+            return "the column names seem to be in row \(row) of the input, but only row 1 goes to every shard "
+                + "(use \(header(row)), or \(header(1)) if that is intended)"
         case .multilineCSV(let position):
-            "the input looks like CSV with a line break inside the quotes at byte \(position), "
-                + "so a shard may end in the middle of a row (use --csv)"
+            let remedy: String = takesHeader ? "use \(csv)" : "replace the line breaks in its cells"
+            return "the input looks like CSV with a line break inside the quotes at byte \(position), "
+                + "so a shard may end in the middle of a row (\(remedy), or use \(asLines))"
         case .unclosedQuote(let position):
-            "the quote at byte \(position) of the input is never closed, so all that follows is one row"
+            return "the quote at byte \(position) of the input is never closed, so all that follows is one row "
+                + "(check whether the input is truncated; if quotes are text in it, use \(header(1)) instead of \(csv))"
+        case .table(let row, _) where !takesHeader:
+            return "the input looks like a table whose column names would be taken for data "
+                + "(remove them with tail -n +\(row + 1), or use \(asLines))"
+        case .table(let row, let kind):
+            let remedy: String = kind == .spaced ? header(row) : row == 1 ? csv : "\(csv) and \(header(row))"
+            return "the input looks like a table with a header, which only the first shard would get "
+                + "(use \(remedy) to give it to every shard, or \(asLines))"
+        case .sequences(let format):
+            let remedy: String =
+                switch format {
+                case .fastq: option("--record-lines 4", "recordLines: 4", http: "records=lines:4")
+                case .fasta: option("--record-start '>'", #"recordStart: ">""#, http: "records=start:>")
+                }
+            return "the input looks like \(format.rawValue), so a shard may end in the middle of a record "
+                + "(use \(remedy), or \(asLines))"
         }
-    }
-}
-
-/// Inspects the beginning of the input and its first record, so that its cost does not grow with the input.
-struct InputProbe: Sendable {
-    static let sampleBytes: UInt64 = 1 << 20
-
-    private let records: RecordFormat.Records
-    private let isHeaderAssumed: Bool
-    private var beginning: [UInt8] = []
-    private var csv: CSVScanner?
-    /// The position of the first record terminator. `firstOtherBreak` is the position of an earlier line break of
-    /// another kind, such as CR where LF is expected.
-    private var firstTerminator: UInt64?
-    private var firstOtherBreak: UInt64?
-
-    init(_ format: RecordFormat) {
-        (records, isHeaderAssumed) = (format.records, format.isHeaderAssumed)
-        csv = records == .lines ? CSVScanner(delimiter: nil, headerRows: 1) : nil
-    }
-
-    /// A warning if the input is not text that can be split into records.
-    var wrongFormat: InputWarning? { InputWarning(beginning: beginning, records: records) }
-
-    /// A warning if the input is a table that the chosen format would split incorrectly.
-    var wrongTable: InputWarning? {
-        if isHeaderAssumed { return RecordFormat.lateColumnNames(in: beginning).map { .lateColumnNames(row: $0.row) } }
-        guard let csv, csv.hasSeenDelimiter else { return nil }
-        return csv.firstMultilineField.map { .multilineCSV(at: $0) }
-    }
-
-    /// A warning if the whole input is one record because its lines end with a different terminator than expected.
-    func wrongTerminator(inputBytes: UInt64) -> InputWarning? {
-        if case .csv = records { return nil }
-        guard let other = firstOtherBreak else { return nil }
-        if records == .nulTerminated { return firstTerminator == nil && other + 1 < inputBytes ? .noZeroByte : nil }
-        // An editor may have added a line feed at the end.
-        let end: UInt64 = firstTerminator ?? inputBytes
-        return other + 1 < end && end + 1 >= inputBytes ? .carriageReturns : nil
-    }
-
-    /// - Parameter base: the position of `bytes` in the input.
-    mutating func feed(_ bytes: UnsafeRawBufferPointer, base: UInt64) {
-        if firstTerminator == nil { findFirstBreaks(in: bytes, base: base) }
-        guard base < InputProbe.sampleBytes else { return }
-        beginning += bytes.prefix(RecordFormat.bytesToCheck - beginning.count)
-        guard var scanner = csv else { return }
-        let sample = UnsafeRawBufferPointer(rebasing: bytes.prefix(Int(InputProbe.sampleBytes - base)))
-        var offset = 0
-        // A byte order mark would hide a quote at the start of the first field.
-        if base < 3, ByteOrderMark.bytes.starts(with: beginning.prefix(3)) {
-            offset = min(3 - Int(base), sample.count)
-        } else if base < 3, ByteOrderMark.bytes.starts(with: beginning.prefix(Int(base))) {
-            // The bytes that earlier chunks skipped were not a byte order mark after all, so scan them now.
-            var start = 0
-            beginning.prefix(Int(base)).withUnsafeBytes { _ = scanner.nextRow(in: $0, base: 0, offset: &start) }
-        }
-        while !scanner.isMalformed, scanner.nextRow(in: sample, base: base, offset: &offset) {
-            guard scanner.hasSeenDelimiter else { return csv = nil }
-        }
-        csv = scanner
-    }
-
-    private mutating func findFirstBreaks(in bytes: UnsafeRawBufferPointer, base: UInt64) {
-        let (terminator, other): (UInt8, UInt8) = records == .nulTerminated ? (0, 10) : (10, 13)
-        let end: Int? = bytes.find(terminator, from: 0)
-        firstTerminator = end.map { base + UInt64($0) }
-        guard firstOtherBreak == nil else { return }
-        let before = UnsafeRawBufferPointer(rebasing: bytes.prefix(end ?? bytes.count))
-        firstOtherBreak = before.find(other, from: 0).map { base + UInt64($0) }
     }
 }

@@ -25,6 +25,8 @@ public struct RecordFormat: Hashable, Sendable {
     public var headerLines: Int
     /// The user has not said how long the header is.
     public var isHeaderAssumed = false
+    /// The user has said that the input is plain lines, whatever it looks like.
+    var isDeclaredPlain: Bool = false
 
     public init(_ records: Records, headerLines: Int = 0) {
         self.records = records
@@ -39,7 +41,11 @@ public struct RecordFormat: Hashable, Sendable {
         ]
         self.init(kinds.compactMap { $0 }.first ?? .lines, headerLines: spec.header ?? (spec.csv ? 1 : 0))
         isHeaderAssumed = spec.csv && spec.header == nil
+        isDeclaredPlain = records == .lines && spec.header == 0
     }
+
+    /// Whether the records are lines without a header.
+    var isPlain: Bool { records == .lines && headerLines == 0 }
 
     public static let lines = RecordFormat(.lines)
     /// CSV or TSV with one header row.
@@ -60,11 +66,11 @@ public struct RecordFormat: Hashable, Sendable {
 }
 
 extension ScatterGatherSpec {
-    /// Whether compressed input is decompressed. By default it is not for plain lines without a header, which pass
-    /// on every byte unchanged.
+    /// Whether compressed input is decompressed. By default it is if the job has options for records, or is strict and
+    /// cuts its input. One shard of plain lines gets every byte unchanged, as from a shell's `<`.
     /// - Parameter isPresumed: whether the caller knows that the user means the content even then, for example because
     ///   the user has left the size of the shards open.
-    public func decompressesInput(isPresumed: Bool = false) -> Bool {
-        decompress ?? (isPresumed || RecordFormat(of: self) != .lines)
+    public func decompressesInput(isStrict: Bool, isPresumed: Bool = false) -> Bool {
+        decompress ?? (isPresumed || !RecordFormat(of: self).isPlain || isStrict && sharder != .shards(1))
     }
 }

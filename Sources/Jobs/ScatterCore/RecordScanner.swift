@@ -49,13 +49,14 @@ struct RecordScanner: Sendable {
     var isStateless: Bool { method == .terminators && group == 1 }
 
     /// What is wrong with the records of an input that has ended.
-    func warning(hasRecords: Bool, lastByte: UInt8) -> InputWarning? {
+    /// - Parameter finalBreaks: the number of line feeds after the last text. Blank lines at the end are no record.
+    func warning(hasRecords: Bool, lastByte: UInt8, finalBreaks: Int) -> InputWarning? {
         switch method {
         case .rows: return csv.openQuote.map { .unclosedQuote(at: $0) }
         case .prefix: return hasRecords && !hasSeenPrefix ? .noRecordStart : nil
         case .terminators:
             let lines: Int = seen + (lastByte == terminator ? 0 : 1)
-            return hasRecords && lines % group != 0 ? .incompleteRecord(lines: lines, of: group) : nil
+            return hasRecords && lines % group >= max(1, finalBreaks) ? .incompleteRecord(lines: lines, of: group) : nil
         }
     }
 

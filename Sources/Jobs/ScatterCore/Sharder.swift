@@ -1,6 +1,7 @@
 // Cuts a stream of records into shards. The sharder keeps only positions, no bytes: the driver stores the input
 // on disk and reads each shard from there. So neither a huge line nor a huge shard needs memory here.
 import Model
+import Wire
 
 /// A shard as a range of the input, in bytes from its beginning.
 public struct ShardRange: Hashable, Sendable {
@@ -16,7 +17,7 @@ public struct ShardRange: Hashable, Sendable {
 }
 
 /// An incremental sharder, which takes bytes and emits ranges in order. The ranges have no gaps, except that
-/// ``ScatterGatherSpec/Sharder/arguments`` leaves out the terminators. The last record may lack its terminator. The
+/// ``ScatterGatherSpec/Sharder/arguments`` leaves out the terminators, and in a checked job blank lines. The last record may lack its terminator. The
 /// ranges depend only on the input, not on the chunks in which it arrives.
 public struct Sharder: Sendable {
     private var kind: ScatterGatherSpec.Sharder
@@ -32,13 +33,21 @@ public struct Sharder: Sendable {
     private var lastByte: UInt8 = 0
     private var boundaries: RecordBoundaries
     private var isFinished = false
+    private let skipsBlankLines: Bool
+    /// Whether the argument that is being read has had nothing but white space.
+    private var isBlank: Bool = true
+    /// The number of line feeds since the last byte of text.
+    private var finalBreaks: Int = 0
 
     /// - Parameter kind: how to split the input. A count or size below 1 is treated as 1. `lines` counts the records of
     ///   `format`.
-    public init(_ kind: ScatterGatherSpec.Sharder, format: RecordFormat = .lines) {
+    /// - Parameter isChecked: whether the job has the rules of a strict job, under which tables, FASTQ and FASTA are
+    ///   recognised, and a blank line is no argument.
+    public init(_ kind: ScatterGatherSpec.Sharder, format: RecordFormat = .lines, isChecked: Bool = false) {
         self.kind = kind
         scanner = RecordScanner(format)
-        probe = InputProbe(format)
+        probe = InputProbe(format, isChecked: isChecked)
+        skipsBlankLines = isChecked && format.records != .nulTerminated
         if case .shards(let count) = kind {
             boundaries = RecordBoundaries(limit: max(1 << 16, min(count, ScatterGatherSpec.shardLimit) * 8))
         } else {
@@ -58,17 +67,38 @@ public struct Sharder: Sendable {
     /// at its end. Set by the call that emits the first shard, at the latest.
     public var header: ShardRange? { scanner.header }
 
-    /// What is suspicious about the input; complete after ``finish(emit:)``. Only the first MiB is searched for CSV.
+    /// What is suspicious about the input; complete after ``finish(emit:)``.
     public var warnings: [InputWarning] {
         // A job that asks for one shard passes on its whole input, which the leaf can read in any format.
         if let cause = probe.wrongFormat ?? (isFinished ? probe.wrongTerminator(inputBytes: position) : nil) {
             return kind == .shards(1) ? [] : [cause]
         }
-        var found: [InputWarning?] = [shardCount > 1 ? probe.wrongTable : nil]
+        var found: [InputWarning?] = [probe.wrongRecords.flatMap { isHarmful($0) ? $0 : nil }]
         if isFinished, let header {
-            found.append(scanner.warning(hasRecords: position > header.end, lastByte: lastByte))
+            found.append(
+                scanner.warning(hasRecords: position > header.end, lastByte: lastByte, finalBreaks: finalBreaks))
         }
         return found.compactMap { $0 }
+    }
+
+    /// The first of the ``warnings`` that may mean a wrong result. Input that is one record only runs in one shard, unless
+    /// the job counts records.
+    public var doubt: InputWarning? {
+        switch kind {
+        case .lines, .arguments: warnings.first
+        case .bytes, .shards, .index: warnings.first { !$0.isAboutOneRecord }
+        }
+    }
+
+    /// Whether the input is cut in a way that the warning is about.
+    private func isHarmful(_ warning: InputWarning) -> Bool {
+        switch (kind, warning) {
+        case (.lines(let count), .sequences(.fastq)) where count.isMultiple(of: 4) && scanner.isStateless: false
+        // A list of arguments may well have one word and then numbers.
+        case (.arguments, .table(_, .oneColumn)): false
+        case (.shards(let count), _): count > 1
+        default: shardCount > 1 || shardCount == 1 && position > shardStart
+        }
     }
 
     /// Takes the next bytes; `emit` gets each shard that is complete now.
@@ -77,6 +107,8 @@ public struct Sharder: Sendable {
         position += UInt64(bytes.count)
         guard Sharder.readsInput(kind), let last = bytes.last else { return }
         lastByte = last
+        let lastText: Int? = bytes.lastIndex { $0 != 10 && $0 != 13 }
+        finalBreaks = (lastText == nil ? finalBreaks : 0) + bytes[(lastText ?? 0)...].count { $0 == 10 }
         probe.feed(bytes, base: base)
         var offset: Int = scanner.readHeader(in: bytes, base: base)
         guard startRecords() else { return }
@@ -96,9 +128,13 @@ public struct Sharder: Sendable {
                 if records >= count { cut(at: end, emit) }
             }
         case .arguments:
-            while let end = scanner.nextEnd(in: bytes, base: base, offset: &offset) {
-                put(ShardRange(shardStart, end - 1), emit)
-                shardStart = end
+            while offset < bytes.count {
+                let start: Int = offset
+                let end: UInt64? = scanner.nextEnd(in: bytes, base: base, offset: &offset)
+                isBlank = isBlank && (start..<offset).allSatisfy { Sharder.isBlank(bytes[$0], at: base + UInt64($0)) }
+                guard let end else { break }
+                if !skipsBlankLines || !isBlank { put(ShardRange(shardStart, end - 1), emit) }
+                (shardStart, isBlank) = (end, true)
             }
         case .bytes(let limit):
             while offset < bytes.count {
@@ -130,6 +166,7 @@ public struct Sharder: Sendable {
     public mutating func finish(emit: (ShardRange) -> Void) {
         guard !isFinished else { return }
         isFinished = true
+        probe.finish()
         scanner.finish(at: Sharder.readsInput(kind) ? position : 0)
         startRecords()
         switch kind {
@@ -137,12 +174,17 @@ public struct Sharder: Sendable {
         case .lines: if position > shardStart { cut(at: position, emit) }
         case .arguments:
             let end: UInt64 = scanner.terminates(lastByte) && position > shardStart ? position - 1 : position
-            if position > shardStart { put(ShardRange(shardStart, end), emit) }
+            if position > shardStart, !skipsBlankLines || !isBlank { put(ShardRange(shardStart, end), emit) }
         case .bytes(let limit):
             if position > recordStart { takeRecord(until: position, limit: limit, emit) }
             if position > shardStart { cut(at: position, emit) }
         case .shards(let count): divide(into: max(1, count), emit)
         }
+    }
+
+    /// Whether a byte is white space, or part of the input's byte order mark.
+    private static func isBlank(_ byte: UInt8, at position: UInt64) -> Bool {
+        " \t\r\n".utf8.contains(byte) || position < 3 && byte == ByteOrderMark.bytes[Int(position)]
     }
 
     /// Moves the first shard's start behind the header. False while the header is incomplete.

@@ -9,7 +9,7 @@ extension RecordFormat {
     static let bytesToCheck = 64 << 10
 
     /// Throws if input with these first bytes cannot be split in this format. Only complete rows are examined.
-    public func check(beginning: [UInt8]) throws(CoterieError) {
+    public func check(beginning: [UInt8], for client: JobClient = .commandLine) throws(CoterieError) {
         guard case .csv = records else { return }
         let wrongFormat: InputWarning? = InputWarning(beginning: beginning, records: records)
         if case .foreign(.encoding) = wrongFormat, let wrongFormat {
@@ -18,10 +18,7 @@ extension RecordFormat {
         guard isHeaderAssumed, wrongFormat == nil, let names = RecordFormat.lateColumnNames(in: beginning),
             names.isClear
         else { return }
-        throw CoterieError(
-            .badInput,
-            "the column names seem to be in row \(names.row) of the input, but only row 1 would go to every shard",
-            hint: "use --header \(names.row), or --header 1 if that is intended")
+        throw CoterieError(.badInput, InputWarning.lateColumnNames(row: names.row).text(for: client, takesHeader: true))
     }
 
     /// The row, from 1, that seems to hold the column names, if that is not the first one.

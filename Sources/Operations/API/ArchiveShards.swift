@@ -132,7 +132,7 @@ struct ArchiveShards {
     private mutating func advanceToRowWithPaths() async throws(CoterieError) {
         if let bytes = sheet.take() {
             let parsed = try SampleSheet(bytes, for: spec)
-            feeder.notes += parsed.warnings.map(InputWarning.sampleSheet)
+            feeder.notes += parsed.warnings
             rows = parsed.rows
         }
         guard rows != nil else {

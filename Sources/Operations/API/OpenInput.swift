@@ -11,11 +11,11 @@ package enum InputOrigin {
 }
 
 extension SubmitRequest {
-    /// - Parameter isPresumed: see ``ScatterGatherSpec/decompressesInput(isPresumed:)``.
+    /// - Parameter isPresumed: see ``ScatterGatherSpec/decompressesInput(isStrict:isPresumed:)``.
     package mutating func open(_ origin: InputOrigin, presumingDecompression isPresumed: Bool = false)
         throws(CoterieError)
     {
-        let decompress: Bool = spec.decompressesInput(isPresumed: isPresumed)
+        let decompress: Bool = spec.decompressesInput(isStrict: spec.strict, isPresumed: isPresumed)
         switch origin {
         case .bytes(let bytes): input = .stream(InputSource(bytes: bytes, decompress: decompress))
         case .file(let path): input = .stream(try InputSource(path: path, decompress: decompress))

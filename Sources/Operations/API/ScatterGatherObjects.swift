@@ -25,7 +25,7 @@ extension ClusterAPI {
             )
         }
         var request = SubmitRequest(spec, input: .inline)
-        request.template = template
+        (request.template, request.client) = (template, .manifest)
         let job: SubmittedJob
         do { job = try await submit(request) } catch {
             guard error.code == .conflict, let state = try await stateOfEqualJob(request) else { throw error }
@@ -44,7 +44,7 @@ extension ClusterAPI {
             if let blocker { job.handle.close(blocker) }
         }
         do {
-            for warning in try await job.upload.value() { warn("\(warning)") }
+            for warning in try await job.upload.value() { warn(warning) }
         } catch {
             // If the upload was blocked, delete the job again: a manifest is applied as a whole or not at all.
             if blocker != nil { _ = try? await withoutKey.deleteScatterGather(spec.name) }

@@ -43,6 +43,8 @@ package struct SubmitRequest {
     /// Whether to open the stream for the job's data while the job is still being created. This requires a job id
     /// that has never been used.
     package var dialsAhead: Bool = false
+    /// The client whose names of options the warnings about the input use.
+    package var client: JobClient = .commandLine
     /// See ``ScatterSupport/slots``. Needed with ``leavesSharderOpen``.
     var clusterSlots: Int = 0
 
@@ -68,7 +70,7 @@ package struct SubmittedJob {
     /// The handle of the new job. The caller must close it.
     package var handle: JobHandle
     /// Completes when the job has all its input, and no longer needs its client.
-    package var upload: LoopFuture<[InputWarning]>
+    package var upload: LoopFuture<[String]>
 }
 
 package struct RetryRequest {
@@ -81,9 +83,6 @@ package struct RetryRequest {
     package var changes: RetryChanges
     /// See ``ScatterJobCommand/Retry/keepsCheckpoints``.
     package var keepsCheckpoints: Bool?
-    /// Warnings about files that were left out of `files`, but that the user may have meant to ship. In a strict job
-    /// they are errors. See ``ProjectTree/doubts``.
-    package var doubts: [String] = []
 
     package init(leaf: String?, merge: String?, files: [TreeFile], changes: RetryChanges = RetryChanges()) {
         self.leaf = leaf
@@ -164,7 +163,7 @@ extension ClusterAPI {
     }
 
     /// Creates the job, and returns once it exists. Its pods start while its input is uploaded. If the upload fails,
-    /// the job is cancelled.
+    /// the job is cancelled. If its input is refused from the start, it is deleted, which frees its name for the corrected job.
     package func submit(_ request: SubmitRequest) async throws(CoterieError) -> SubmittedJob {
         let request: SubmitRequest = try await preparingShardFiles(of: request)
         let id = request.spec.name
@@ -199,18 +198,25 @@ extension ClusterAPI {
         handle.keepFeeding()
         let admission = LoopFuture(on: loop) { () throws(CoterieError) in try await requireRoom(handle) }
         handle.admission = admission
-        let sending = LoopFuture(on: loop) { () throws(CoterieError) -> [InputWarning] in
+        var isRefusedAtStart: Bool = false
+        let sending = LoopFuture(on: loop) { () throws(CoterieError) -> [String] in
             if !request.readsAhead { try await admission.value() }
-            return try await ClusterAPI.upload(request, to: handle, isReplay: key != nil)
+            return try await ClusterAPI.upload(
+                request, to: handle, isReplay: key != nil, isRefusedAtStart: &isRefusedAtStart)
         }
-        let upload = LoopFuture(on: loop) { () throws(CoterieError) -> [InputWarning] in
+        let upload = LoopFuture(on: loop) { () throws(CoterieError) -> [String] in
             do throws(CoterieError) {
                 try await admission.value()
                 _ = try await handle.uploads?.value()
                 return try await sending.value()
             } catch {
                 try handle.checkOpen()
-                if error.code != .notFound { _ = try? await client.schedule(.cancelGather(id: id)) }
+                if error.code == .badInput, isRefusedAtStart {
+                    handle.deletionReason = error
+                    _ = try? await withoutKey.deleteScatterGather(id)
+                } else if error.code != .notFound {
+                    _ = try? await client.schedule(.cancelGather(id: id))
+                }
                 throw error
             }
         }
@@ -238,35 +244,35 @@ extension ClusterAPI {
         }
     }
 
-    private static func upload(_ request: SubmitRequest, to handle: JobHandle, isReplay: Bool)
+    private static func upload(
+        _ request: SubmitRequest, to handle: JobHandle, isReplay: Bool, isRefusedAtStart: inout Bool
+    )
         async throws(CoterieError)
-        -> [InputWarning]
+        -> [String]
     {
         if case .later = request.input { return [] }
         let files = try await handle.store(files: request.allFiles)
         let format = RecordFormat(of: request.spec)
         // Inline input is always cut at the same positions, so that a later `apply` can compare it.
-        let feeder = JobFeeder(handle, format: format, files: files, isReplay: isReplay || request.spec.input != nil)
+        let feeder = JobFeeder(
+            handle, format: format, files: files, isReplay: isReplay || request.spec.input != nil,
+            client: request.client)
+        defer { isRefusedAtStart = feeder.isRefusedAtStart }
         feeder.rows = request.spec.shardsAreFiles ? RowList() : nil
         if request.spec.cache {
             let warning: String? = await handle.loop.blocking { [spec = request.spec, shipped = request.allFiles] in
                 TreeFile.cacheWarning(about: shipped, for: spec)
             }
-            if let warning { feeder.notes.append(.cache(warning)) }
+            if let warning { feeder.notes.append(warning) }
         }
         switch request.input {
         case _ where request.spec.takesInputFromJob: break
         case .later: break
-        case .inline:
-            if let input = request.spec.input, !input.isEmpty { try format.check(beginning: input) }
-            try await feeder.write(whole: request.spec.input ?? [], for: request.spec)
+        case .inline: try await feeder.write(whole: request.spec.input ?? [], for: request.spec)
         case .stream(let input):
-            var isFirst: Bool = true
             var growth: ShardGrowth? = request.growth
             var askedAt: MonotonicTime = handle.loop.now
             while case let bytes = try await handle.loop.blocking({ input.nextBlob() }).get(), !bytes.isEmpty {
-                if isFirst { try format.check(beginning: bytes) }
-                isFirst = false
                 if let size = growth?.shardBytes(forNext: bytes.count, after: handle.loop.now - askedAt) {
                     feeder.resizeShards(to: size)
                 }
@@ -285,7 +291,6 @@ extension ClusterAPI {
         async throws(CoterieError) -> Bool
     {
         if let why = request.changes.violation { throw CoterieError(.badInput, why) }
-        if handle.job.spec.strict, let doubt = request.doubts.first { throw CoterieError(doubt: doubt) }
         var retry = ScatterJobCommand.Retry()
         (retry.changes, retry.keepsCheckpoints) = (request.changes, request.keepsCheckpoints)
         if request.changes.cpuMilli != nil || request.changes.memoryBytes != nil {

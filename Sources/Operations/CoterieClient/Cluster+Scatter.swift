@@ -112,8 +112,7 @@ extension Cluster {
             var warnings: [String] = support.chooseRules(for: &spec).map { [$0] } ?? []
             warnings += spec.commandWarnings + aboutOptions
             var request = try await api.request(for: spec, template: template, in: support) { warnings.append($0) }
-            let tree = try await operations.tree(workdir: options.workdir, files: options.files)
-            try tree.check(isStrict: spec.strict)
+            let tree = try await operations.tree(workdir: options.workdir, files: options.files, isStrict: spec.strict)
             if case .files(let paths) = input {
                 let listed: (shards: [LocalShard], warnings: [String]) = try await operations.list(paths, for: spec)
                 (request.input, warnings) = (.files(listed.shards), warnings + listed.warnings)
@@ -121,11 +120,12 @@ extension Cluster {
                 try operations.open(input, for: &request)
             }
             (request.files, warnings) = (tree.files, warnings + tree.warnings)
+            request.client = .swift
             let job = try await api.submit(request)
             do {
                 try scope.adopt(job.handle)
                 operations.limitWaiting(of: job.handle)
-                return warnings + (try await job.upload.value()).map { "\($0)" }
+                return warnings + (try await job.upload.value())
             } catch {
                 // A conflict means that the job has already ended and accepts no more input. That is not an error here,
                 // because the job's results say why it ended.
@@ -149,9 +149,11 @@ extension Cluster {
 }
 
 extension Operations {
-    func tree(workdir: String?, files: [String]) async throws(CoterieError) -> ProjectTree {
+    func tree(workdir: String?, files: [String], isStrict: Bool) async throws(CoterieError) -> ProjectTree {
         try await loop.blocking {
-            Result { () throws(CoterieError) in try ProjectTree(workdir: workdir, files: files) }
+            Result { () throws(CoterieError) in
+                try ProjectTree(workdir: workdir, files: files, isStrict: isStrict, fileOption: "files")
+            }
         }.get()
     }
 

@@ -99,12 +99,11 @@ public struct Gather: Sendable, Identifiable {
         async throws -> Bool
     {
         try await withHandle { [operations = cluster.operations] handle, api in
-            let tree = try await operations.tree(workdir: workdir, files: files)
+            let tree = try await operations.tree(workdir: workdir, files: files, isStrict: handle.job.spec.strict)
             operations.limitWaiting(of: handle)
             var request = RetryRequest(leaf: leaf, merge: merge, files: tree.files, changes: options.changes)
-            request.doubts = tree.doubts
             request.keepsCheckpoints = options.keepsCheckpoints
-            if !handle.job.spec.strict || tree.doubts.isEmpty { tree.warnings.forEach(warn) }
+            tree.warnings.forEach(warn)
             return try await api.retry(handle, request, onWarning: warn)
         }
     }

@@ -4,6 +4,7 @@ import ArgumentParser
 import Client
 import CommandKit
 import EventLoop
+import JobFiles
 import Model
 import ScatterClient
 import ScatterCore
@@ -57,7 +58,7 @@ package struct GatherRetry: ParsableCommand {
     package func run() throws {
         let command = UnsafeTransfer(self)
         let changes = try settings.changes()
-        let tree = try shipped.list()
+        try shipped.requireReadable()
         try Invocation.withClientAndLoop(waitsForNetwork: true) { client, loop in
             let command = command.value
             let api = ClusterAPI(client, loop)
@@ -72,8 +73,8 @@ package struct GatherRetry: ParsableCommand {
             {
                 throw CoterieError(.notFound, refusal.message, hint: refusal.hint)
             }
+            let tree: ProjectTree = try command.shipped.list(isStrict: handle.job.spec.strict)
             var request = RetryRequest(leaf: command.leaf, merge: command.merge, files: tree.files, changes: changes)
-            request.doubts = tree.doubts
             request.keepsCheckpoints = command.checkpoints?.keeps
             if try await !api.retry(handle, request, onWarning: writeWarning) {
                 writeError("coterie: gather \(handle.id) has succeeded, so nothing runs again")

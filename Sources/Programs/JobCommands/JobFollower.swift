@@ -69,7 +69,7 @@ final class JobFollower {
 
     /// Shows the job's progress and results, and then closes the handle. Throws ``Invocation/Exit`` unless the job
     /// succeeded.
-    func show(_ handle: JobHandle, upload: LoopFuture<[InputWarning]>? = nil, detaches: Bool = false) async throws {
+    func show(_ handle: JobHandle, upload: LoopFuture<[String]>? = nil, detaches: Bool = false) async throws {
         signal(SIGPIPE, SIG_IGN)
         var watchers: [SignalWatcher] = []
         defer {
@@ -86,13 +86,15 @@ final class JobFollower {
         let notices = WaitNotices(handle, freesRoom: display.acknowledgesParts && !detaches) { [self] in say($0) }
         let uploaded = LoopFuture(on: loop) { () throws(CoterieError) in
             do throws(CoterieError) {
-                for warning in try await upload?.value() ?? [] {
-                    // Skip warnings about data that the job takes from another job. The job's record has them too, so
-                    // they are shown when the job ends. A client that detaches does not see the end, and prints them
-                    // now.
-                    if case .source = warning, !detaches { continue }
-                    writeWarning("\(warning)")
+                var warnings: [String] = try await upload?.value() ?? []
+                // Skip warnings about data that the job takes from another job. The job's record has them too, so
+                // they are shown when the job ends. A client that detaches does not see the end, and prints them now.
+                if !warnings.isEmpty, !detaches, !handle.job.chain.sources.isEmpty,
+                    let later = try? await handle.outline().sourceWarnings()
+                {
+                    warnings.removeAll(where: later.contains)
                 }
+                warnings.forEach(writeWarning)
             } catch {
                 // A conflict means that the job has ended for another reason and takes no more input. Keep the handle
                 // open then, so that the job's own reason is reported.
@@ -112,7 +114,7 @@ final class JobFollower {
             // If all input is submitted, wait for the upload in order to print its warnings. Otherwise do not wait,
             // because the upload may be blocked on its input. If the job was cancelled, a failed upload may be the
             // cause, so give the upload a moment to report its error.
-            if handle.job.isSubmitted { try await uploaded.value() }
+            if handle.job.isSubmitted || handle.deletionReason != nil { try await uploaded.value() }
             if handle.job.state == .cancelled, upload != nil {
                 await loop.sleep(.milliseconds(100))
                 try handle.checkOpen()

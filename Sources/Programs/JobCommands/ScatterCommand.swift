@@ -156,12 +156,15 @@ package struct ScatterCommand: ParsableCommand {
 }
 
 extension ShippedFileFlags {
-    func list(isStrict: Bool = false) throws(CoterieError) -> ProjectTree {
+    func requireReadable() throws(CoterieError) {
         for path in file where access(path, R_OK) != 0 {
             throw CoterieError(.badInput, "cannot read the file \(path): \(errnoMessage())")
         }
-        let tree = try ProjectTree(workdir: workdir, files: file)
-        try tree.check(isStrict: isStrict)
+    }
+
+    func list(isStrict: Bool) throws(CoterieError) -> ProjectTree {
+        try requireReadable()
+        let tree = try ProjectTree(workdir: workdir, files: file, isStrict: isStrict)
         for warning in tree.warnings { writeWarning(warning) }
         return tree
     }

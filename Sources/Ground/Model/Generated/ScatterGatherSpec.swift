@@ -98,7 +98,7 @@ public struct ScatterGatherSpec: Hashable, Sendable {
     public var checkpoint: String?
     /// Records are rows of CSV or TSV, and every shard gets the header.
     public var csv: Bool
-    /// Number of header lines, which every shard gets.
+    /// Number of header lines, which every shard gets; 0 says that the input is plain lines.
     public var header: Int?
     /// A record begins at a line with this prefix, as > in FASTA.
     public var recordStart: String?

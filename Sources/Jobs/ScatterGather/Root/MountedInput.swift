@@ -22,7 +22,9 @@ extension JobHandle {
         if let input, spec.shardsAreRows {
             try await feeder.write(whole: readFile(input, limit: SampleSheet.byteLimit), for: spec)
         } else if let input {
-            try await feeder.write(from: InputSource(path: input, decompress: spec.decompress == true))
+            let decompress: Bool =
+                job.rules == .checked ? spec.decompressesInput(isStrict: true) : spec.decompress == true
+            try await feeder.write(from: InputSource(path: input, decompress: decompress))
         }
         try await feeder.finish()
     }

@@ -155,11 +155,11 @@ final class SourceFeed {
         } else if spec.shardsAreFiles {
             try await copy(filesOf: source, to: feeder)
         } else {
-            let decodes: Bool =
-                spec.decompressesInput(isPresumed: feed.shardBytes > 0)
-            try await write(outputOf: source, format: format, decodes: decodes, to: feeder)
+            let decodes: Bool = spec.decompressesInput(
+                isStrict: handle.job.rules == .checked, isPresumed: feed.shardBytes > 0)
+            try await write(outputOf: source, decodes: decodes, to: feeder)
         }
-        feeder.notes += warnings.map(InputWarning.source)
+        feeder.notes += warnings
         try await feeder.finish()
     }
 
@@ -172,7 +172,7 @@ final class SourceFeed {
         try await handle.send(.feed(feed))
     }
 
-    private func write(outputOf source: JobHandle, format: RecordFormat, decodes: Bool, to feeder: JobFeeder)
+    private func write(outputOf source: JobHandle, decodes: Bool, to feeder: JobFeeder)
         async throws(CoterieError)
     {
         let output = SourceOutput(source)
@@ -182,7 +182,6 @@ final class SourceFeed {
             source: output.next)
         var isFirst: Bool = true
         while case let bytes = try await stream.read(), !bytes.isEmpty {
-            if isFirst { try format.check(beginning: bytes) }
             isFirst = false
             try await feeder.write(bytes)
         }

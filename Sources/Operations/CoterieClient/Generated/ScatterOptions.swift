@@ -65,7 +65,7 @@ public struct ScatterOptions: Hashable, Sendable {
     public var fileFrom: [String] = []
     /// Jobs that must succeed before this one starts. It gets none of their data.
     public var after: [String] = []
-    /// Number of header lines, which every shard gets.
+    /// Number of header lines, which every shard gets; 0 says that the input is plain lines.
     public var header: Int? = nil
     /// A record begins at a line with this prefix, as > in FASTA.
     public var recordStart: String? = nil
@@ -73,8 +73,8 @@ public struct ScatterOptions: Hashable, Sendable {
     public var recordLines: Int? = nil
     /// Records end with a zero byte, as from find -print0.
     public var nulTerminated: Bool = false
-    /// Whether input in gzip, zstd, xz or bzip2 is decompressed. If nil, a file is, and so are records other than plain
-    /// lines in memory.
+    /// Whether input in gzip, zstd, xz or bzip2 is decompressed. If nil, it is, except for one shard of plain lines in
+    /// memory.
     public var decompress: Bool? = nil
     /// A project to ship as the working directory; honours .gitignore.
     public var workdir: String? = nil

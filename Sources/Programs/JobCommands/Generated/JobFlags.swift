@@ -146,7 +146,7 @@ struct RecordFlags: JobFlags {
     var grid: [String] = []
     @Flag(name: [.customLong("csv"), .customLong("tsv")], help: "Records are rows of CSV or TSV, and every shard gets the header.")
     var csv: Bool = false
-    @Option(help: ArgumentHelp("Number of header lines, which every shard gets.", valueName: "number"), transform: parseNumber(in: 0...10_000))
+    @Option(help: ArgumentHelp("Number of header lines, which every shard gets; 0 says that the input is plain lines.", valueName: "number"), transform: parseNumber(in: 0...10_000))
     var header: Int?
     @Option(parsing: .unconditional, help: ArgumentHelp("A record begins at a line with this prefix, as > in FASTA.", valueName: "text"))
     var recordStart: String?
@@ -154,7 +154,7 @@ struct RecordFlags: JobFlags {
     var recordLines: Int?
     @Flag(name: [.customShort("0"), .customLong("null")], help: "Records end with a zero byte, as from find -print0.")
     var null: Bool = false
-    @Flag(help: "Decompress gzip, zstd, xz or bzip2. This is the default unless plain lines are cut with --lines, --shards, --bytes or --args.")
+    @Flag(help: "Decompress gzip, zstd, xz or bzip2. This is the default, except for plain lines with --shards 1.")
     var decompress: Bool = false
 
     func add(to options: inout JobOptions) throws(CoterieError) {

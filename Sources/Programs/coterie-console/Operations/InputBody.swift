@@ -15,7 +15,7 @@ struct InputBody {
     ) throws(CoterieError) {
         let body: () async throws(CoterieError) -> [UInt8] = try call.upload(to: handle, source: source)
         let spec: ScatterGatherSpec = request.spec
-        let decompresses: Bool = !spec.shardsAreFiles && spec.decompressesInput()
+        let decompresses: Bool = !spec.shardsAreFiles && spec.decompressesInput(isStrict: handle.job.rules == .checked)
         let isDecompressed: Bool = call.parameters.string("pieces") == "decompressed"
         guard decompresses || !isDecompressed else {
             throw CoterieError(.badInput, "pieces=decompressed, but this job takes its input as it is")
@@ -29,8 +29,8 @@ struct InputBody {
     func read() async throws(CoterieError) -> [UInt8] { try await stream.read() }
 
     /// The JSON response to the upload, with the number of shards and all warnings.
-    func answer(shards: Int, warnings: [InputWarning]) -> JSONValue {
-        let texts: [String] = ownWarnings + warnings.map(\.description)
+    func answer(shards: Int, warnings: [String]) -> JSONValue {
+        let texts: [String] = ownWarnings + warnings
         var members: JSONMembers = .pairs(["shards": JSONValue(shards), "warnings": .strings(texts)])
         if let format = stream.remainingCompression { members.text("compression", format.rawValue) }
         return .object(members)

@@ -166,11 +166,12 @@ extension Call {
         } catch let failure as ManifestFailure { throw CoterieError(.badInput, failure.description) }
         request.directoryIdentity = given.directoryIdentity
         request.umask = given.umask
+        request.client = .http
         if body.isSet("open") { request.input = .later }
         let job = try await api.submit(request)
         defer { job.handle.close() }
         job.handle.failOnBlocker()
-        let aboutInput: [String] = try await job.upload.value().map(\.description)
+        let aboutInput: [String] = try await job.upload.value()
         let warnings: [JSONValue] = (notes + aboutInput).map { .string($0) }
         return try await jobDocument(given.spec.name).adding("warnings", .array(warnings))
     }
@@ -203,12 +204,11 @@ extension Call {
             let format: RecordFormat = request.spec.shardsAreFiles ? .lines : RecordFormat(of: request.spec)
             let before = handle.job
             handle.keepFeeding()
-            let feeder = JobFeeder(handle, format: format, isReplay: true)
+            let feeder = JobFeeder(handle, format: format, isReplay: true, client: .http)
             let body = try VerifiedBody(exchange)
             let input = try InputBody(self, request, for: handle) { () throws(CoterieError) in
                 try await body.read()
             }
-            var count = 0
             let takesArchive: Bool = before.spec.shardsAreFiles && !before.spec.takesInputFromJob
             if takesArchive {
                 try await api.feed(
@@ -218,8 +218,6 @@ extension Call {
                 guard Sharder.readsInput(before.spec.sharder) else {
                     throw CoterieError(.badInput, "index and grid take no input", hint: "send an empty body")
                 }
-                if count == 0 { try format.check(beginning: piece) }
-                count += piece.count
                 try await feeder.write(piece)
             }
             try await feeder.finish()

@@ -13,7 +13,7 @@ from typing import Any
 from ._connection import _discovery
 from ._connection._transport import Transport
 from ._connection._upload import Upload, upload_of
-from ._errors import JobWarning
+from ._errors import CoterieError, JobWarning
 from ._files import _here
 from ._files._archive import StrPath, Tree, project_tree
 from ._files._doubts import strictly
@@ -60,6 +60,23 @@ def _input_parameters(options: Mapping[str, Any]) -> dict[str, str]:
             raise ValueError(f"{given[parameter]} cannot be combined with {keyword}")
         given[parameter], query[parameter] = keyword, template.format(value)
     return query
+
+
+#: How the cluster's advice about input spells an option, and the keyword for it. `header=N` is the same in both.
+_KEYWORDS = {
+    "records=csv": "csv=True",
+    "records=lines:": "record_lines=",
+    "records=start:>": 'record_start=">"',
+    "records=start": "record_start",
+    "records=nul": "nul_terminated",
+    "decompress=1": "decompress=True",
+}
+
+
+def _with_keywords(text: str) -> str:
+    for parameter, keyword in _KEYWORDS.items():
+        text = text.replace(parameter, keyword)
+    return text
 
 
 def _axes(grid: object) -> object:
@@ -157,8 +174,13 @@ class Cluster(Submitter, Maps):
             self._with_row_files(job, given, tree, uploads) if options["file_columns"] else contextlib.nullcontext(given) as upload,
         ):
             uploads.save(job.document)
-            answer = send(job._transport, job_path(job.id), "input", upload, query)
-            notes = job.warnings + answer["warnings"]
+            try:
+                answer = send(job._transport, job_path(job.id), "input", upload, query)
+            except CoterieError as error:
+                error.message = _with_keywords(error.message)
+                error.args = (error.code, error.message, error.hint)
+                raise
+            notes = job.warnings + [_with_keywords(warning) for warning in answer["warnings"]]
             if answer.get("compression") and not has_sharder and options["decompress"] is None:
                 remedy = "pass decompress=True, or decompress=False if that is intended"
                 notes.append(f"the input is compressed with {answer['compression']}, and the command gets it so ({remedy})")

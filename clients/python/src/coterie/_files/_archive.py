@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import IO
 
 from .._errors import log
-from ._doubts import doubt
+from ._doubts import doubt, is_strict
 from ._git import listed_paths
 from ._ignore_rules import IgnoreRule, parse_rules
 from ._windows import file_mode, is_windows
@@ -63,8 +63,10 @@ def project_tree(workdir: StrPath | None, files: Iterable[StrPath], base: Path =
     if isinstance(files, str | os.PathLike):
         raise TypeError("files must be a list of paths")
     root = None if workdir is None else Path(workdir).resolve(strict=True)
-    tree: Tree = dict(_walk(root, root, listed_paths(root) or _outer_rules(root))) if root else {}
+    left_out: list[Path] = []
+    tree: Tree = dict(_walk(root, root, listed_paths(root) or _outer_rules(root), left_out)) if root else {}
     links = _links(tree, root, Path()) if root else []
+    outward = [(path, path.relative_to(root).as_posix(), "name it in files= instead, or add it to .gitignore") for path in left_out if root]
     for path in map(Path, files):
         source = (base / path).resolve(strict=True)
         place = Path(path.name.removesuffix("..")) if path.anchor or ".." in path.parts else path
@@ -73,10 +75,15 @@ def project_tree(workdir: StrPath | None, files: Iterable[StrPath], base: Path =
             place = source.relative_to(root)  # The shipped link leads there.
         if place.name:
             add_file(tree, place.as_posix(), source if source.is_file() or source.is_dir() else Content.of(source))
-        contents: Tree = dict(_walk(source, source, None)) if source.is_dir() else {}
+        left_out = []
+        contents: Tree = dict(_walk(source, source, None, left_out)) if source.is_dir() else {}
+        outward += [(link, (place / link.relative_to(source)).as_posix(), "name it in files= instead") for link in left_out]
         links += _links(contents, source, place)
         for name, item in contents.items():
             add_file(tree, (place / name).as_posix(), item)
+    for link, name, remedy in outward:
+        if name not in tree:
+            _leave_out(link, remedy)
     _check_links(links, tree)
     if is_windows():
         _check_scripts(tree)
@@ -90,14 +97,23 @@ def _links(contents: Tree, root: Path, place: Path) -> list[tuple[Path, str]]:
 
 
 def _check_links(links: list[tuple[Path, str]], tree: Tree) -> None:
+    """A link without its target is no error: the user has excluded the target, and a command that opens the link fails."""
     for path, target in links:
         if target not in tree:
-            doubt(f"the link {path} leads nowhere in a leaf, because {target} is not shipped (name the link in files=)")
+            log.warning("coterie: the link %s leads nowhere in a leaf, because %s is not shipped (name the link in files=)", path, target)
+
+
+def _leave_out(link: Path, remedy: str) -> None:
+    remedy = remedy if link.exists() else "nothing is there, so mend or remove the link"
+    doubt(f"left out {link}: the link leads out of the folder ({remedy})")
 
 
 def folder_contents(root: Path) -> Tree:
     """Lists a folder's contents by relative path, without applying ignore rules."""
-    contents: Tree = dict(_walk(root, root, None))
+    left_out: list[Path] = []
+    contents: Tree = dict(_walk(root, root, None, left_out))
+    for link in left_out:
+        _leave_out(link, "copy it in, or name it in a file column of a sample sheet")
     _check_links(_links(contents, root, Path()), contents)
     return contents
 
@@ -162,8 +178,11 @@ def _selection_in(directory: Path, outer: set[Path] | _Rules | None) -> set[Path
     return listed | outer if listed and isinstance(outer, set) else listed or []
 
 
-def _walk(root: Path, directory: Path, selection: set[Path] | _Rules | None) -> Iterator[tuple[str, Path | Link]]:
-    """`selection` is what git has listed, or the ignore rules of the directories above, or None for everything."""
+def _walk(root: Path, directory: Path, selection: set[Path] | _Rules | None, left_out: list[Path]) -> Iterator[tuple[str, Path | Link]]:
+    """`selection` is what git has listed, or the ignore rules of the directories above, or None for everything.
+
+    `left_out` gets the links that lead outside. For a strict job, those that lead to a file are replaced by it instead.
+    """
     if isinstance(selection, list):
         selection = selection + _rules_in(directory)
     for path in sorted(directory.iterdir()):
@@ -171,24 +190,23 @@ def _walk(root: Path, directory: Path, selection: set[Path] | _Rules | None) -> 
         is_ignored = path not in selection if isinstance(selection, set) else selection and _is_ignored(path, selection)
         if is_ignored or path.name in (".git", "__pycache__"):
             continue
-        if path.is_symlink():
-            target = Path(os.path.realpath(path))
-            if target.is_relative_to(root):
-                yield name, Link(Path(os.path.relpath(target, directory)).as_posix(), path.lstat().st_mtime_ns)
-            else:
-                doubt(f"left out {path}: the link leads out of the folder (name it in files= instead)")
+        target = Path(os.path.realpath(path)) if path.is_symlink() else path
+        if path.is_symlink() and target.is_relative_to(root):
+            yield name, Link(Path(os.path.relpath(target, directory)).as_posix(), path.lstat().st_mtime_ns)
+        elif path.is_symlink() and (not is_strict() or not os.path.exists(target) or target.is_dir()):
+            left_out.append(path)
         elif path.is_dir():
             if (path / "keys/keyring").exists():
                 log.warning("coterie: left out %s: it is a node's data directory (add it to .gitignore)", path)
             elif not (path / "pyvenv.cfg").exists():  # A virtual environment cannot be moved.
                 yield name, path
-                yield from _walk(root, path, _selection_in(path, selection))
+                yield from _walk(root, path, _selection_in(path, selection), left_out)
         elif not path.is_file():
             log.warning("coterie: left out %s: it is a socket, a pipe or a device", path)
-        elif is_key(path):
+        elif is_key(target):
             log.warning("coterie: left out %s: it looks like a Coterie key (name it in files= to ship it anyway)", path)
         else:
-            yield name, path
+            yield name, target
 
 
 def pack(tree: Tree) -> IO[bytes]:
@@ -227,7 +245,9 @@ def _check_scripts(tree: Tree) -> None:
         if isinstance(source, Path) and not name.endswith(".py") and source.is_file():
             with source.open("rb") as file:
                 if (line := _start(file)).startswith(b"#!") and line.endswith(b"\r\n"):
-                    return doubt(f"the script {source} has the line ends of Windows, so it cannot start on a node (save it with LF)")
+                    remedy = "save it with LF"
+                    log.warning("coterie: the script %s has the line ends of Windows, so it cannot start on a node (%s)", source, remedy)
+                    return
 
 
 def _add(archive: tarfile.TarFile, entry: tarfile.TarInfo, source: Source) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 
@@ -11,16 +12,20 @@ from .._errors import CoterieError, log
 _IS_STRICT: ContextVar[Callable[[], bool]] = ContextVar("is_strict", default=lambda: False)
 
 
+def is_strict() -> bool:
+    return _IS_STRICT.get()()
+
+
 def doubt(text: str) -> None:
-    if _IS_STRICT.get()():
+    if is_strict():
         raise CoterieError("badInput", text, "if that is intended, strict=False makes this a warning")
     log.warning("coterie: %s", text)
 
 
 @contextlib.contextmanager
-def strictly(is_strict: Callable[[], bool]) -> Iterator[None]:
-    """Within this context, `doubt` raises an error if `is_strict` returns true. That may ask the cluster, so only a doubt calls it."""
-    token = _IS_STRICT.set(is_strict)
+def strictly(ask: Callable[[], bool]) -> Iterator[None]:
+    """Within this context, `is_strict` returns the answer of `ask`. That may ask the cluster, so it is called at most once."""
+    token = _IS_STRICT.set(functools.cache(ask))
     try:
         yield
     finally:

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from .._errors import CoterieError
-from ._doubts import doubt
+from .._errors import log
 
 _DEADLINE_SECONDS = 60
 #: A git hook has these set for its own repository.
@@ -70,5 +70,5 @@ def listed_paths(directory: Path) -> set[Path] | None:
         return paths if len(paths) > 1 or (directory / ".git").exists() or _not_ignored(directory, [directory]) else None
     except subprocess.CalledProcessError as error:
         reason = error.stderr.decode("utf-8", "replace").strip().partition("\n")[0]
-        doubt(f"git cannot list {directory}, so .gitignore alone decides what is shipped: {reason!r}")
+        log.warning("coterie: git cannot list %s, so .gitignore alone decides what is shipped: %r", directory, reason)
         return None

@@ -34,8 +34,11 @@ def _place(path: Path, fixed: int) -> str:
     return "/".join(path.parts[start:]) or path.name
 
 
-def _chosen(pattern: str, matches: list[str]) -> list[str]:
-    """The files, or the folders if the pattern has a wildcard and ends with a slash or matches nothing else."""
+def _chosen(pattern: str, matches: list[str], left_out: set[str]) -> list[str]:
+    """The files, or the folders if the pattern has a wildcard and ends with a slash or matches nothing else.
+
+    `left_out` gets the folders that the user may have meant too.
+    """
     files, folders = list(filter(os.path.isfile, matches)), [path.rstrip("/") for path in matches if os.path.isdir(path)]
     if os.path.exists(pattern) or not folders:
         return files
@@ -43,7 +46,7 @@ def _chosen(pattern: str, matches: list[str]) -> list[str]:
     if pattern.endswith("/") or not files and not is_recursive:
         return folders
     if not is_recursive and Path(pattern).name == "*":
-        doubt(f"left out folders such as {min(folders)} (end the pattern with / to make each folder a shard)")
+        left_out.update(folders)
     return files
 
 
@@ -51,6 +54,7 @@ def _files(patterns: Iterable[StrPath]) -> Iterator[tuple[str, Path]]:
     if isinstance(patterns, str | os.PathLike):
         raise TypeError("shard_files must be a list of paths or patterns")
     seen: set[str] = set()
+    folders: set[str] = set()
     overshadowed: dict[str, str] = {}
     for pattern in map(with_slashes, map(os.fsdecode, patterns)):
         if set(pattern) & set("*?") and os.path.isfile(pattern) and pattern in (others := glob.glob(pattern, recursive=True)):
@@ -59,12 +63,17 @@ def _files(patterns: Iterable[StrPath]) -> Iterator[tuple[str, Path]]:
         for path in (matches := list(map(with_slashes, matches))):
             if not os.path.exists(path):
                 doubt(f"left out {path}: the link leads to no file")
-        if not (files := sorted(_chosen(pattern, matches), key=os.fsencode)):
+        if not (files := sorted(_chosen(pattern, matches, folders), key=os.fsencode)):
             raise FileNotFoundError(f"no file matches {pattern}: patterns start in the current directory, and ** also searches below it")
         for path in files:
             if path not in seen:
                 seen.add(path)
                 yield _place(Path(path), fixed), Path(path)
+    for path in seen if folders else ():
+        folders -= {path, *(path[:end] for end, character in enumerate(path) if character == "/")}
+    if folders:
+        remedy = "end the pattern with / to make each folder a shard, or with ?* to take only the files"
+        doubt(f"left out folders such as {min(folders)} ({remedy})")
     if path := min(overshadowed.keys() - seen, default=""):
         doubt(f"left out files such as {path}: {overshadowed[path]} is the name of a file, so it is not taken for a pattern (rename it)")
 

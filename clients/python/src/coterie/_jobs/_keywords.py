@@ -193,7 +193,7 @@ class Submitter(abc.ABC):
         after: Jobs that must succeed before this one starts. It gets none of their data.
         grid: Axes such as NAME=A,B or NAME=1..5: one shard for each combination, in $NAME.
         csv: Records are rows of CSV or TSV, and every shard gets the header.
-        header: Number of header lines, which every shard gets.
+        header: Number of header lines, which every shard gets; 0 says that the input is plain lines.
         record_start: A record begins at a line with this prefix, as > in FASTA.
         record_lines: Number of lines in a record, as 4 in FASTQ.
         nul_terminated: Records end with a zero byte, as from find -print0.

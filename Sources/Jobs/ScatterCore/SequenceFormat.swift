@@ -1,0 +1,44 @@
+// Recognises FASTQ and FASTA, whose records have several lines, by their first lines.
+import Wire
+
+public enum SequenceFormat: String, Hashable, Sendable {
+    case fastq = "FASTQ"
+    case fasta = "FASTA"
+
+    static let linesToCheck: Int = 8
+
+    /// - Parameter isCutOff: whether `beginning` may end within a line, as it does in a long sequence.
+    init?(beginning: [UInt8], isCutOff: Bool) {
+        let text: ArraySlice<UInt8> = ByteOrderMark.dropped(from: beginning[...])
+        let lines: [ArraySlice<UInt8>] = text.split(
+            separator: 10, maxSplits: SequenceFormat.linesToCheck, omittingEmptySubsequences: false
+        ).prefix(SequenceFormat.linesToCheck).map { $0.dropLast($0.last == 13 ? 1 : 0) }.drop(while: \.isEmpty).map(
+            \.self)
+        if SequenceFormat.isFASTQ(lines, isCutOff: isCutOff) {
+            self = .fastq
+        } else if SequenceFormat.isFASTA(lines) {
+            self = .fasta
+        } else {
+            return nil
+        }
+    }
+
+    private static func isFASTQ(_ lines: [ArraySlice<UInt8>], isCutOff: Bool) -> Bool {
+        guard lines.count > 1, lines[0].first == UInt8(ascii: "@"), isSequence(lines[1]) else { return false }
+        guard lines.count > 2 else { return isCutOff }
+        return lines[2].first == UInt8(ascii: "+")
+            && (isCutOff && lines.count <= 4 || lines.count > 3 && lines[3].count == lines[1].count)
+    }
+
+    private static func isFASTA(_ lines: [ArraySlice<UInt8>]) -> Bool {
+        let others: [ArraySlice<UInt8>] = lines.filter { !$0.isEmpty && $0.first != UInt8(ascii: ">") }
+        return lines.first?.first == UInt8(ascii: ">") && !others.isEmpty && others.allSatisfy(isSequence)
+    }
+
+    /// A short word in lower case is more likely text below a quotation, unless it consists of nucleotides.
+    private static func isSequence(_ line: ArraySlice<UInt8>) -> Bool {
+        line.allSatisfy { byte in
+            (65...90).contains(byte) || "acgtun*-.".utf8.contains(byte) || line.count >= 30 && (97...122).contains(byte)
+        }
+    }
+}
