@@ -48,7 +48,7 @@ package final class StreamProcess {
 
     private let loop: EventLoop
     private let child: ChildProcess
-    private let framing: Framing
+    let framing: Framing
     private let sizeLimit: Int
     private let watchdog: LoopTimer
     private var answers: StreamAnswers
@@ -57,6 +57,10 @@ package final class StreamProcess {
     /// Requests of this turn, not yet written.
     private var outgoing: [UInt8] = []
     private var writtenBytes: UInt64 = 0
+    private var outputBytes: UInt64 = 0
+    /// How many of the written bytes the child is known to have read.
+    private var consumedBytes: UInt64 = 0
+    private lazy var inputWait: InputWait? = child.input?.descriptor.flatMap { InputWait(pipe: $0, leader: child.pid) }
     private var isFlushScheduled = false
     private var wasCongested = false
     private var isInputClosed = false
@@ -109,6 +113,8 @@ package final class StreamProcess {
     }
 
     package var processID: Int32 { child.pid }
+    /// Whether the child has exited or was killed, so that only ``onExit`` is still to come.
+    package var isEnding: Bool { isKilled || child.hasEnded }
 
     // MARK: - Requests
 
@@ -213,6 +219,7 @@ package final class StreamProcess {
         if !bytes.isEmpty, !isKilled { onOutput?() }
         guard !isKilled else { return }
         if !bytes.isEmpty { hadOutput = true }
+        outputBytes += UInt64(bytes.count)
         do throws(CoterieError) { deliver(try parse(bytes)) } catch { fail(error) }
     }
 
@@ -221,16 +228,32 @@ package final class StreamProcess {
         defer { if !others.isEmpty { onStandardError?(others) } }
         if let complete = try tagged?.take(bytes, others: &others) { return complete }
         let unread: UInt64 = bytes.isEmpty ? 0 : min(writtenBytes, UInt64(unreadBytes))
+        if !bytes.isEmpty, unread == 0, child.input?.queuedBytes == 0 { consumedBytes = writtenBytes }
         return try answers.take(bytes, inputConsumed: writtenBytes - unread)
     }
 
     /// Returns whether the child is waiting for input. Call it after the last answer. If the child has written further
     /// output by then, that is a protocol error: the child is killed, and ``onExit`` follows.
-    package func inputState() -> InputState {
-        let state: InputState = inputWait?.state(ofTree: child.pid) ?? .working
+    func inputState(isEarly: Bool) -> InputState {
+        guard !isEnding, hasReadAll, let state = inputWait?.state(outputBytes: outputBytes, isEarly: isEarly) else {
+            return .working
+        }
         // A waiting child has already written all its output, so read the rest now to detect surplus output.
         if state != .working { child.output?.readRemaining { received($0) } }
-        return isKilled || child.hasEnded ? .working : state
+        return state
+    }
+
+    /// Takes the child's state at the last ``inputState(isEarly:)`` as that in which it has no request. Later calls are
+    /// then much faster, and ignore its background work.
+    func rememberIdleState() { inputWait?.rememberIdleState(outputBytes: outputBytes) }
+
+    /// Before the first request: returns whether the child waits for input, and if so, remembers how.
+    func noteIdleState() -> Bool {
+        guard let state = inputWait?.state(outputBytes: outputBytes, isEarly: false), state != .working else {
+            return false
+        }
+        rememberIdleState()
+        return true
     }
 
     private func deliver(_ complete: [StreamAnswers.Answer]) {
@@ -271,7 +294,7 @@ package final class StreamProcess {
         defer { hadOutput = false }
         let hasNoOutput: Bool = child.output?.isClosed ?? true
         guard tagged?.pendingCount ?? answers.pendingCount > 0, !hadOutput, !isKilled,
-            hasNoOutput || inputWait?.state(ofTree: child.pid) == .blocked
+            hasNoOutput || hasReadAll && inputWait?.isBlocked == true
         else {
             stalledChecks = 0
             return
@@ -293,10 +316,10 @@ package final class StreamProcess {
                     + "stdbuf -oL; it must write one \(unit) for each \(unit) that it reads\(start)"))
     }
 
-    /// An inspector for the child's wait on its input pipe. Nil while the child still has input to read.
-    private var inputWait: InputWait? {
-        guard let input = child.input, let descriptor = input.descriptor else { return nil }
-        guard outgoing.isEmpty, input.queuedBytes == 0, unreadBytes == 0 else { return nil }
-        return InputWait(pipe: descriptor)
+    private var hasReadAll: Bool {
+        guard let input = child.input, input.descriptor != nil, outgoing.isEmpty, input.queuedBytes == 0 else {
+            return false
+        }
+        return consumedBytes == writtenBytes || unreadBytes == 0
     }
 }

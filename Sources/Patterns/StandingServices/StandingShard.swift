@@ -35,6 +35,7 @@ final class StandingShard {
     private let (timer, returnTimer): (LoopTimer, LoopTimer)
     private var setup: ChildCommand?
     private var process: StreamProcess?
+    private var requests: SingleRequests?
     private var isSetUp: Bool
     private var setupErrors: CommandErrors?
     private var errors = OutputTail(limit: GatherFailure.standardErrorBytes)
@@ -87,6 +88,7 @@ final class StandingShard {
         for timer in [timer, returnTimer] { timer.close() }
         setup?.forget()
         setup?.kill()
+        requests?.close()
         process?.onExit = nil
         process?.kill()
     }
@@ -128,11 +130,11 @@ final class StandingShard {
     }
 
     private func advance() {
-        guard current == nil, blocker == nil, verdict == nil else { return }
+        guard current == nil, requests?.isReady == true, blocker == nil, verdict == nil else { return }
         dropExpired()
         guard let request = popFirst() else { return timer.stop() }
         current = request
-        send(request.body)
+        send(request.body, deadline: min(request.deadline, loop.now + min(options.shardTimeout, request.time)))
         watch(request)
     }
 
@@ -159,12 +161,9 @@ final class StandingShard {
         }
     }
 
-    private func send(_ body: [UInt8]) {
+    private func send(_ body: [UInt8], deadline: MonotonicTime?) {
         sentAt = loop.now
-        // Send an empty request as an empty line, because the program would not answer if it got no line.
-        do { try process?.send(0, body.isEmpty && !options.usesFrames ? [10] : body) } catch {
-            kill(because: error.message)
-        }
+        do { try requests?.send(body, deadline: deadline) } catch { kill(because: error.message) }
     }
 
     private func runSetup(_ command: String) throws(CoterieError) {
@@ -189,16 +188,19 @@ final class StandingShard {
         let process = try StreamProcess(
             loop: loop, options: child, framing: options.usesFrames ? .frames : options.usesTags ? .tagged : .lines,
             sizeLimit: StandingLimits.shardAnswerBytes)
-        self.process = process
+        let requests: SingleRequests = SingleRequests(process, loop: loop)
+        (self.process, self.requests) = (process, requests)
         overrun.started()
-        process.onAnswer = { [weak self] _, bytes in self?.answered(bytes) }
+        requests.onAnswer = { [weak self] in self?.answered($0) }
+        requests.onReady = { [weak self] in self?.advance() }
+        requests.onUnchecked = { [report, number] in report("shard \(number): \(SingleRequests.uncheckedNotice)") }
         process.onStandardError = { [weak self] bytes in
             bytes.withUnsafeBytes { self?.errors.append($0) }
             _ = writeAll(2, bytes)
         }
         process.onStall = { [weak self] in self?.kill(because: "\($0)") }
         process.onExit = { [weak self] in self?.exited($0) }
-        if let warmup = options.warmup { return send(Array(warmup.utf8)) }
+        if let warmup = options.warmup { return send(Array(warmup.utf8), deadline: nil) }
         blocker = nil
         isReplacing = false
         advance()
@@ -206,6 +208,7 @@ final class StandingShard {
 
     private func answered(_ bytes: [UInt8]) {
         let request: Request? = current
+        timer.stop()
         overrun.answered(after: loop.now - sentAt)
         current = nil
         pause = .zero
@@ -223,7 +226,11 @@ final class StandingShard {
     }
 
     private func exited(_ exit: StreamProcess.Exit) {
-        let reason: String = exit.fault?.description ?? verdict ?? "the command ended with \(exit.status)"
+        requests.take()?.ended(exit)
+        // Only the log quotes the command's output. It may be the answer for one client, and the reason goes to others.
+        if let fault = exit.fault { report("shard \(number): \(fault.message)") }
+        let reason: String =
+            exit.fault.map(StandingShard.withoutQuotation) ?? verdict ?? "the command ended with \(exit.status)"
         // Offer the request to another replica only if the process was killed from outside. If the request itself ended
         // the process, it would end the other replicas too.
         let isFromOutside: Bool =
@@ -238,6 +245,11 @@ final class StandingShard {
         report("shard \(number): \(reason); starting it again")
         if options.warmup != nil { blocker = "it is restarting, because \(reason)" }
         start()
+    }
+
+    private static func withoutQuotation(_ fault: CoterieError) -> String {
+        guard let quote = fault.message.firstIndex(of: "\"") else { return fault.description }
+        return CoterieError(fault.code, fault.message[..<quote] + "see the leaf's log", hint: fault.hint).description
     }
 
     /// Records a failure. If the command ended while it had no request, the failure expires once the next process has

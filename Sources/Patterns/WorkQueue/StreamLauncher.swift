@@ -18,6 +18,12 @@ final class StreamLauncher: JobLauncher {
     private let report: Report
     private var commands: [Command] = []
     private var started = 0
+    /// Whether any command has answered a job. A breach of the protocol then depends on the job.
+    private var hasAnswered: Bool = false
+    /// Whether a command's answer was right although the command did not come back to its input. Later commands are
+    /// spared that proof, which ends them.
+    private var isProven: Bool = false
+    private var hasReportedUnchecked: Bool = false
     private let exitTimer: LoopTimer
     private var onClosed: (() -> Void)?
 
@@ -38,6 +44,7 @@ final class StreamLauncher: JobLauncher {
 
     private final class Command: JobProcess {
         let child: StreamProcess
+        let requests: SingleRequests
         let tree: ProcessTree
         let scratch: JobScratch?
         /// The callback for the end of the current job; nil while the command is idle.
@@ -47,8 +54,9 @@ final class StreamLauncher: JobLauncher {
         var isEnding = false
         var stall: CoterieError?
 
-        init(_ child: StreamProcess, mark: String, scratch: JobScratch?) {
+        init(_ child: StreamProcess, loop: EventLoop, mark: String, scratch: JobScratch?) {
             self.child = child
+            requests = SingleRequests(child, loop: loop)
             self.scratch = scratch
             tree = ProcessTree(leader: child.processID, mark: mark)
         }
@@ -69,15 +77,14 @@ final class StreamLauncher: JobLauncher {
 
     func launch(_ job: ReservedJob, ended: @escaping (JobExit) -> Void) throws(CoterieError) -> any JobProcess {
         let command: Command
-        if let idle = commands.first(where: { $0.ended == nil && !$0.isEnding }) {
+        if let idle = commands.first(where: { $0.requests.isReady && !$0.isEnding && !$0.child.isEnding }) {
             command = idle
         } else {
             command = try start()
         }
         if command.hasAnswered { command.errors = OutputTail(limit: QueueLimits.standardErrorBytes) }
-        // Send an empty body as one empty line. A request without lines would count as answered without reaching the
-        // command.
-        try command.child.send(job.id, framing != .frames && job.body.isEmpty ? [10] : job.body)
+        command.requests.provesByExit = !isProven
+        try command.requests.send(job.body, deadline: options.timeLimit.map { loop.now + $0 })
         command.ended = ended
         return command
     }
@@ -103,13 +110,20 @@ final class StreamLauncher: JobLauncher {
             scratch?.remove(report: report)
             throw error
         }
-        let command = Command(child, mark: mark, scratch: scratch)
+        let command = Command(child, loop: loop, mark: mark, scratch: scratch)
         child.onStandardError = { bytes in
             bytes.withUnsafeBytes { command.errors.append($0) }
             _ = writeAll(2, bytes)
         }
-        child.onAnswer = { _, answer in
-            command.hasAnswered = true
+        command.requests.onUnchecked = { [self] in
+            if !hasReportedUnchecked { report("worker: \(SingleRequests.uncheckedNotice)") }
+            hasReportedUnchecked = true
+        }
+        command.requests.onAnswer = { [self] answer in
+            (command.hasAnswered, hasAnswered) = (true, true)
+            if command.requests.isProving { isProven = true }
+            // The command is still busy at the job's time limit, and whatever it writes would pass for the next answer.
+            if !command.requests.isReady, !child.isEnding { child.kill() }
             let isTooLarge = answer.count > QueueLimits.resultBytes
             command.end(
                 JobExit(
@@ -128,6 +142,7 @@ final class StreamLauncher: JobLauncher {
 
     private func exited(_ command: Command, _ exit: StreamProcess.Exit, _ memory: MemoryWatch) {
         commands.removeAll { $0 === command }
+        command.requests.ended(exit)
         command.scratch?.remove(report: report)
         var end = JobExit(code: exit.status.shellCode, standardError: command.errors.bytes)
         if command.stall == nil, let abnormalEnd = memory.abnormalEnd(code: end.code) {
@@ -139,7 +154,7 @@ final class StreamLauncher: JobLauncher {
             end.standardError += text
             _ = writeAll(2, text)
             let reason = "the command broke the stream protocol"
-            end.abnormalEnd = command.hasAnswered ? .failed(reason) : .misconfigured(reason)
+            end.abnormalEnd = hasAnswered ? .failed(reason) : .misconfigured(reason)
         } else if end.code == 0 {
             // A command may exit normally after it has answered some jobs. Its current job then has not failed.
             end.abnormalEnd = command.hasAnswered ? .untouched : .failed("the command exited without an answer")

@@ -253,7 +253,7 @@ public final class GatherLeaf: SuppliedContainer {
         use(
             job.spec.streamLeaf
                 ? StreamRunner(
-                    loop: loop, spec: job.spec, stopWait: job.stopWait, options: options, workspace: workspace,
+                    loop: loop, job: job, options: options, workspace: workspace,
                     hasMore: { [weak self] in self?.machine.hasUnstartedShards ?? false },
                     onRoom: { [weak self] in self?.change { $0.drained() } })
                 : CommandRunner(

@@ -1,80 +1,133 @@
 // Holds back the answers of a stream leaf (a leaf that passes all shards to one long-running program) until
-// ``AnswerCheck`` has found that they match their requests. With `strict`, the latest answer is also held until the
-// program has exited successfully, so that a failure at exit still fails the job. To make the program exit, its input
-// is closed when no further shard arrives.
+// ``AnswerCheck`` has found that they match their requests. In a strict job, the latest answer is also held until the
+// program has ended, so that a failure at its end still fails the job. To make the program end, its input is closed
+// when no further shard arrives.
 import EventLoop
 import Model
 import PatternKit
 import ScatterCore
+import ScatterJobs
 
 final class HeldAnswers {
     /// How long the leaf waits for another shard before it closes the program's input: `known` if the job's input is
-    /// complete, and `open` if it is not.
-    private static let idleTime: (known: TimeSpan, open: TimeSpan) = (.milliseconds(200), .seconds(2))
+    /// complete, `open` if it is not, and `last` if another shard is unlikely and a new start would cost little.
+    private static let idleTime: (last: TimeSpan, known: TimeSpan, open: TimeSpan) = (
+        .milliseconds(20), .milliseconds(200), .seconds(2)
+    )
+    /// Another shard is unlikely if those after this leaf's latest fit into so many windows, which other leaves hold.
+    private static let lastWindows: Int = 8
     private static let defaultExitTimeout: TimeSpan = .seconds(600)
 
     var onConfirm: ((ShardTask) -> Void)?
     /// Called when ``allowsRequest`` has become true.
     var onRoom: (() -> Void)?
-    /// Whether the program was killed because it did not exit in time after its input was closed.
-    private(set) var hasKilled: Bool = false
 
     private let loop: EventLoop
     private let spec: ScatterGatherSpec
+    private let stopWait: TimeSpan
+    /// Whether the job is strict by default, so that its rules must suit programs that expect endless input. A strict job
+    /// from before that level demands exit code 0 whenever the leaf is idle.
+    private let isTolerant: Bool
     private let hasMore: () -> Bool
     private let timer: LoopTimer
-    private var rules: AnswerCheck = AnswerCheck()
+    private let watch: AnswerWatch
     private var tasks: [ShardTask] = []
     private var isInputClosed: Bool = false
-    private var wantsLook: Bool = false
+    /// How the check of the latest answer has ended. Nil until then, and after a further request.
+    private var lastVerdict: AnswerCheck.Verdict?
+    /// Whether the program was killed because it did not exit in time after its input was closed.
+    private var hasKilled: Bool = false
+    /// How long the program's first answer took, which includes its start.
+    private var startTime: TimeSpan?
+    private var highestShard: Int = 0
 
-    init(loop: EventLoop, spec: ScatterGatherSpec, hasMore: @escaping () -> Bool) {
-        self.loop = loop
-        self.spec = spec
-        self.hasMore = hasMore
-        timer = LoopTimer(loop: loop)
+    init(loop: EventLoop, job: ScatterJob, hasMore: @escaping () -> Bool) {
+        (self.loop, self.hasMore) = (loop, hasMore)
+        (spec, stopWait, isTolerant) = (job.spec, job.stopWait, job.rules == .checked)
+        (timer, watch) = (LoopTimer(loop: loop), AnswerWatch(.batches, loop: loop))
     }
 
-    var exitTimeout: TimeSpan { spec.shardTimeout ?? HeldAnswers.defaultExitTimeout }
-    var allowsRequest: Bool { !isInputClosed && (!hasLines || rules.allowsRequest(now: loop.now)) }
+    var allowsRequest: Bool { !isInputClosed && (!hasLines || watch.rules.allowsRequest(now: loop.now)) }
 
     /// Whether answers are lines, which need checking. With frames, stray output breaks the framing at once. With
     /// lines, stray output can pass for an answer, even in tagged mode if it begins with the request's id.
     private var hasLines: Bool { !spec.streamFrames }
+    private var holdsLast: Bool { tasks.last.map(awaitsEnd) ?? false }
+    /// Whether the program may have any reaction to the end of its input that is usual for one that does not expect it.
+    private var isExcused: Bool { isTolerant && isInputClosed && lastVerdict == .checked }
+    private var exitTimeout: TimeSpan { isExcused ? stopWait : spec.shardTimeout ?? HeldAnswers.defaultExitTimeout }
+
+    /// While the job's input is open, somebody may be waiting for the latest answer before sending more.
+    private func awaitsEnd(_ task: ShardTask) -> Bool { spec.strict && (task.order.total != nil || !isTolerant) }
 
     func sent() {
         cancelLook()
-        if rules.sent(now: loop.now) || !hasLines { confirm(keepingLast: spec.strict) }
+        let isChecked: Bool = watch.rules.sent(now: loop.now) || !hasLines || isTolerant && lastVerdict != nil
+        lastVerdict = nil
+        if isChecked { confirm(keepingLast: spec.strict && !isTolerant) }
     }
 
     /// Returns whether the answer is held.
-    func add(_ task: ShardTask, took: TimeSpan) -> Bool {
-        guard !spec.streamFrames || spec.strict else { return false }
+    /// - Parameter isLast: whether no other request is open.
+    func add(_ task: ShardTask, took: TimeSpan, isLast: Bool) -> Bool {
         if !hasLines { confirm(keepingLast: false) }
-        rules.answered(after: took, now: loop.now)
+        (startTime, highestShard) = (startTime ?? took, max(highestShard, task.order.shard))
+        guard hasLines || awaitsEnd(task) && (isLast || !isTolerant) else { return false }
+        watch.rules.answered(after: took, now: loop.now)
         tasks.append(task)
         return true
     }
 
     /// Schedules a check of whether the program waits for input. Call this when no request is open. A check costs as
-    /// much as many quick shards, and is unnecessary if the leaf is about to send another request. The leaf sends
-    /// requests at the end of the event loop turn, so the check's timer is started only then, and a new request cancels
-    /// it.
-    func check(_ process: StreamProcess) {
+    /// much as many quick shards, so a new request cancels it.
+    /// - Parameter window: how many shards the leaf holds at a time.
+    func check(_ process: StreamProcess, window: Int) {
         guard !tasks.isEmpty else { return }
-        wantsLook = true
-        loop.beforeWaiting { [weak self] in
-            guard let self, wantsLook else { return }
-            wantsLook = false
-            timer.start(after: .zero) { [weak self] in self?.look(at: process) }
+        guard hasLines else { return looked(.checked, at: process, window: window) }
+        watch.check(process, yieldsToRequests: true) { [weak self] in self?.looked($0, at: process, window: window) }
+    }
+
+    /// Why the job fails, now that the program has ended without an open request; nil if it does not.
+    func failure(atEnd status: ChildProcess.ExitStatus, shell: Shell) -> String? {
+        guard isTolerant ? holdsLast : spec.strict else { return nil }
+        guard !hasKilled else {
+            return isExcused
+                ? nil : "the stream leaf had not ended \(exitTimeout) after its input (see --shard-timeout)"
         }
+        guard status != .exited(0) else { return nil }
+        let why: String =
+            "the stream leaf ended with \(status) after its last answer"
+            + (shell.failedStage(status).map { "; \($0)" } ?? "")
+        guard isTolerant, case .exited(let code) = status, shell.notes?.hasFailedBeforeLastStage != true else {
+            return why
+        }
+        // Exit code 1 is that of an uncaught end-of-file error in most languages, and of a loop whose last test failed.
+        if code == 1 && isExcused || spec.okExit.contains(code) { return nil }
+        return "\(why); if it does so whenever its input ends, add --ok-exit \(code)"
+    }
+
+    /// Adds what the program has said at its end to the last answer. Returns false if no answer is held for that.
+    func noteEnd(standardError: [UInt8]) -> Bool {
+        guard isTolerant, let last = tasks.last, var result = last.result else { return false }
+        // Put it first, because a doubt about the result is recognised at the end of the text.
+        let isDoubted: Bool = ResultDoubt(standardError: result.standardError) != nil
+        result.standardError.insert(contentsOf: standardError, at: isDoubted ? 0 : result.standardError.count)
+        result.standardError = Array(result.standardError.suffix(AttemptFacts.errorLimit))
+        result.facts.errorBytes = result.standardError.count
+        if hasKilled, !isDoubted {
+            result.note(
+                "the stream leaf was killed \(stopWait) after the end of its input; "
+                    + "if it needs longer to finish, set terminationGracePeriodSeconds in the template")
+        }
+        last.result = result
+        return true
     }
 
     /// The program has ended without breaking the protocol.
     func ended(hasAnsweredAll: Bool) {
         cancelLook()
-        isInputClosed = false
-        rules = AnswerCheck()
+        (isInputClosed, hasKilled, startTime, lastVerdict) = (false, false, nil, nil)
+        watch.rules = AnswerCheck(.batches)
         // If the program ended with open requests, its held answers were never checked. Crashes are common, so those
         // answers get a warning only if the job caches its results, where a wrong one would be reused.
         if !hasAnsweredAll, hasLines, !spec.streamTagged, spec.cache { markUnchecked(tasks) }
@@ -82,7 +135,7 @@ final class HeldAnswers {
     }
 
     func close() {
-        wantsLook = false
+        watch.close()
         timer.close()
         onConfirm = nil
         onRoom = nil
@@ -90,34 +143,27 @@ final class HeldAnswers {
     }
 
     private func cancelLook() {
-        wantsLook = false
+        watch.cancel()
         timer.stop()
     }
 
-    private func look(at process: StreamProcess) {
-        let sight: AnswerCheck.Sight =
-            switch spec.streamFrames ? .blocked : process.inputState() {
-            case .working: .working
-            case .listening: .listening
-            case .blocked: .blocked
-            }
-        let allowedRequest: Bool = allowsRequest
-        let verdict: AnswerCheck.Verdict = rules.look(sight, now: loop.now)
-        if case .lookAgain(let pause) = verdict {
-            timer.start(after: pause) { [weak self] in self?.look(at: process) }
-        } else {
-            if verdict == .unchecked, !spec.streamTagged { markUnchecked(spec.cache ? tasks : tasks.suffix(1)) }
-            if spec.strict { closeInputWhenIdle(process) }
-            confirm(keepingLast: spec.strict)
+    private func looked(_ verdict: AnswerCheck.Verdict, at process: StreamProcess, window: Int) {
+        // Without a cache, a notice is needless if the program must end: a surplus line then fails the job.
+        if verdict == .unchecked, !spec.streamTagged, spec.cache || !(isTolerant && holdsLast) {
+            markUnchecked(spec.cache ? tasks : tasks.suffix(1))
         }
-        if allowsRequest, !allowedRequest { onRoom?() }
+        if verdict == .checked || verdict == .unchecked {
+            lastVerdict = verdict
+            if holdsLast { closeInputWhenIdle(process, window: window) }
+            confirm(keepingLast: holdsLast)
+        }
+        if hasLines, allowsRequest { onRoom?() }
     }
 
-    private func closeInputWhenIdle(_ process: StreamProcess) {
-        let pause: TimeSpan = tasks.last?.order.total == nil ? HeldAnswers.idleTime.open : HeldAnswers.idleTime.known
-        timer.start(after: pause) { [weak self] in
+    private func closeInputWhenIdle(_ process: StreamProcess, window: Int) {
+        timer.start(after: idleTime(window: window)) { [weak self] in
             guard let self else { return }
-            guard !hasMore() else { return closeInputWhenIdle(process) }
+            guard !hasMore() else { return closeInputWhenIdle(process, window: window) }
             isInputClosed = true
             process.closeInput()
             timer.start(after: exitTimeout) { [weak self] in
@@ -125,6 +171,14 @@ final class HeldAnswers {
                 process.kill()
             }
         }
+    }
+
+    private func idleTime(window: Int) -> TimeSpan {
+        guard let total = tasks.last?.order.total else { return HeldAnswers.idleTime.open }
+        let isAlone: Bool = spec.parallel == 1 && !spec.sharesSlots
+        let isLast: Bool = total - 1 - highestShard <= (isAlone ? 0 : HeldAnswers.lastWindows * window)
+        return isLast && startTime ?? .zero < HeldAnswers.idleTime.known
+            ? HeldAnswers.idleTime.last : HeldAnswers.idleTime.known
     }
 
     private func markUnchecked(_ unchecked: [ShardTask]) {

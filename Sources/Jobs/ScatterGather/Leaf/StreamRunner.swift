@@ -63,13 +63,15 @@ final class StreamRunner: ShardRunner {
     ///   - hasMore: whether the leaf has shards that it has not passed to this runner yet.
     ///   - onRoom: called when ``hasRoom`` may have become true, although no task has ended.
     init(
-        loop: EventLoop, spec: ScatterGatherSpec, stopWait: TimeSpan, options: GatherLeafOptions, workspace: Workspace,
+        loop: EventLoop, job: ScatterJob, options: GatherLeafOptions, workspace: Workspace,
         hasMore: @escaping () -> Bool, onRoom: @escaping () -> Void
     ) {
-        (self.loop, self.spec, self.options, self.workspace, lastAnswer) = (loop, spec, options, workspace, loop.now)
-        self.stopWait = stopWait
+        (self.loop, self.spec, self.options, self.workspace, lastAnswer) = (
+            loop, job.spec, options, workspace, loop.now
+        )
+        stopWait = job.stopWait
         timer = LoopTimer(loop: loop)
-        held = HeldAnswers(loop: loop, spec: spec, hasMore: hasMore)
+        held = HeldAnswers(loop: loop, job: job, hasMore: hasMore)
         held.onRoom = onRoom
     }
 
@@ -202,9 +204,9 @@ final class StreamRunner: ShardRunner {
         }
         if sent.isEmpty { result.facts.noteDiscarded(writtenFiles()) }
         awaitAnswer()
-        result.isConfirmed = !held.add(task, took: took)
+        result.isConfirmed = !held.add(task, took: took, isLast: sent.isEmpty)
         end(task, result)
-        if isIdle, let process { held.check(process) }
+        if isIdle, let process { held.check(process, window: window) }
     }
 
     /// The files that the program has written in the working directory. Returns none if the last search was too recent,
@@ -230,7 +232,13 @@ final class StreamRunner: ShardRunner {
         disk?.finish()
         if hasTimedOut || exit.status != .exited(0) { sharedMemory?.removeLeftovers() }
         if let fault = exit.fault, !ranOutOfMemory, disk?.excess == nil { return giveUp(fault) }
-        if spec.strict, isIdle, exit.status != .exited(0) || held.hasKilled { return failAtEnd(exit.status) }
+        if isIdle {
+            let shell: Shell = Shell(of: spec, notesIn: workspace.notes)
+            if let why = held.failure(atEnd: exit.status, shell: shell) { return fail(why) }
+            if held.noteEnd(standardError: standardError.bytes) {
+                standardError = OutputTail(limit: AttemptFacts.errorLimit)
+            }
+        }
         held.ended(hasAnsweredAll: sent.isEmpty)
         var unanswered = sent.takeAll()
         let culprit: ShardTask? =
@@ -245,15 +253,6 @@ final class StreamRunner: ShardRunner {
             Array("coterie: \(shortage.advice)\n".utf8).withUnsafeBytes { standardError.append($0) }
         }
         if let culprit { end(culprit, ShardTask.Result(outcome)) } else { probe() }
-    }
-
-    /// Fails a strict job whose program answered every shard, but then exited with an error or did not exit in time.
-    private func failAtEnd(_ status: ChildProcess.ExitStatus) {
-        guard !held.hasKilled else {
-            return fail("the stream leaf had not ended \(held.exitTimeout) after its input (see --shard-timeout)")
-        }
-        let stage: String? = Shell(of: spec, notesIn: workspace.notes).failedStage(status)
-        fail("the stream leaf ended with \(status) after its last answer" + (stage.map { "; \($0)" } ?? ""))
     }
 
     private func end(_ task: ShardTask, _ result: ShardTask.Result) {

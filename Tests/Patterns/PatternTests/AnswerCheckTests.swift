@@ -1,14 +1,14 @@
 import Model
 import Testing
 
-@testable import ScatterCore
+@testable import PatternKit
 
 @Suite struct AnswerCheckTests {
-    private var check = AnswerCheck()
+    private var check = AnswerCheck(.batches)
     private var now = MonotonicTime.zero
 
     /// Sends a request that takes so long, and looks at the program until there is a verdict.
-    private mutating func ask(taking time: TimeSpan, then sight: AnswerCheck.Sight) -> (AnswerCheck.Verdict, TimeSpan) {
+    private mutating func ask(taking time: TimeSpan, then sight: InputState) -> (AnswerCheck.Verdict, TimeSpan) {
         _ = check.sent(now: now)
         now = now + time
         check.answered(after: time, now: now)
@@ -35,6 +35,33 @@ import Testing
         #expect(verdict == .unchecked && waited < .seconds(1))
         _ = ask(taking: .milliseconds(1), then: .blocked)
         #expect(ask(taking: .milliseconds(1), then: .working).1 >= AnswerCheck.workingTimeout)
+    }
+
+    @Test mutating func aSingleRequestIsLookedAtAgainWithoutATimer() {
+        check = AnswerCheck(.single)
+        check.answered(after: .milliseconds(1), now: now)
+        #expect(check.look(.working, now: now) == .lookAgain(after: .zero))
+        #expect(check.look(.working, now: now + .milliseconds(1) / 5) == .lookAgain(after: .milliseconds(1) / 20))
+        #expect(check.look(.working, now: now + .milliseconds(2)) == .lookAgain(after: .milliseconds(1)))
+    }
+
+    @Test mutating func aLastingStateIsWaitedOutOnlyNowAndThen() {
+        func held(_ state: InputState) -> [Int] {
+            check = AnswerCheck(.single)
+            return (0..<300).filter { _ in ask(taking: .milliseconds(1), then: state).0 != .skipped }
+        }
+        #expect(held(.working) == [0, 1, 3, 7, 15, 31, 63, 127, 255])
+        #expect(held(.listening) == [0, 128, 256])
+        #expect(ask(taking: .milliseconds(1), then: .working).1 >= AnswerCheck.workingTimeout)
+    }
+
+    @Test(arguments: [false, true])
+    mutating func aDeadlineEndsTheCheckOnlyOfAProgramThatWasNeverSeenWaiting(wasSeen: Bool) {
+        check = AnswerCheck(.single)
+        if wasSeen { check.sawWaitForInput() }
+        check.answered(after: .zero, now: now)
+        check.deadlinePassed()
+        #expect((check.look(.working, now: now + .seconds(1)) == .unchecked) == !wasSeen)
     }
 
     @Test mutating func requestsPauseUntilTheProgramWasSeenWaiting() {
