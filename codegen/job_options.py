@@ -451,7 +451,10 @@ RULES = [
     Rule("", "!open && !hasInput && fromJob == nil && takesRecords && !sharders.isEmpty", "this sharder needs {input}, or {open}", clients=(HTTP,)),
     Rule("shardFiles", "hasShardFiles && !open", "needs {open}", "send a tar archive as the input", clients=(HTTP,)),
     # Options without an effect.
-    Rule("okExit", "streamLeaf && okExit.contains(where: { $0 != 0 })", "has no effect on a stream leaf, which does not exit after a shard", warns=True),
+    Rule(
+        "okExit", "streamLeaf && strict == false && okExit.contains(where: { $0 != 0 })",
+        "has no effect on a stream leaf of a job that is not strict, whose exit code does not count", warns=True,
+    ),
     Rule("minSuccess", "failFast && minSuccess ?? 1 < 1", "does not allow a failure with {failFast}, which stops at the first", warns=True),
     Rule("shardTimeout", "shardTimeout ?? .zero > deadline ?? shardTimeout ?? .zero", "has no effect, because it is longer than {deadline}", warns=True),
     Rule("env", "!gridVariables.isEmpty", "has no effect on the variables that {grid} sets: \\(gridVariables)", warns=True),

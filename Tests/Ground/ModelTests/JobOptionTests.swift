@@ -11,7 +11,7 @@ import Testing
 
     @Test func optionsWithoutEffectAreNamedAsTheClientNamesThem() throws {
         func subjects(_ client: JobClient) throws -> [Substring] {
-            let stream = options(client) { ($0.streamLeaf, $0.okExit) = (true, [0, 1]) }
+            let stream = options(client) { ($0.streamLeaf, $0.okExit, $0.strict) = (true, [0, 1], false) }
             let grid = options(client) {
                 ($0.index, $0.grid, $0.env) = (nil, ["n=1,2"], ["n": "3", "m": "4"])
                 ($0.shardTimeout, $0.deadline) = (.seconds(9), .seconds(1))

@@ -473,8 +473,8 @@ public struct JobOptions: Sendable {
         if [.http].contains(client), hasShardFiles && !open {
             report(.shardFiles, "needs \(names([.open]))", "send a tar archive as the input", isWarning: false)
         }
-        if streamLeaf && okExit.contains(where: { $0 != 0 }) {
-            report(.okExit, "has no effect on a stream leaf, which does not exit after a shard", nil, isWarning: true)
+        if streamLeaf && strict == false && okExit.contains(where: { $0 != 0 }) {
+            report(.okExit, "has no effect on a stream leaf of a job that is not strict, whose exit code does not count", nil, isWarning: true)
         }
         if failFast && minSuccess ?? 1 < 1 {
             report(.minSuccess, "does not allow a failure with \(names([.failFast])), which stops at the first", nil, isWarning: true)
