@@ -108,7 +108,7 @@ final class Workspace: @unchecked Sendable {
     /// Prepares the workspace for a strict job. Call this before the setup.
     func beginStrictly(scratch: String) throws(CoterieError) {
         // The directory is hidden, so that it outlasts `rm -rf /tmp/*`.
-        let hidden: String = "\(scratch)/.coterie-notes-\(hexadecimal(.random(in: 0 ... .max)))"
+        let hidden: String = "\(scratch)/\(ContainerSpec.notesPrefix)\(hexadecimal(.random(in: 0 ... .max)))"
         try makeDirectory(hidden, mode: 0o700)
         notes = hidden
         tree.bytecode = nil
