@@ -12,6 +12,7 @@ from cluster import REPOSITORY, TIMEOUT, Client, is_ready, until
 #: Only a strict job fails for it.
 HIDDEN = "false | cat; echo done"
 DRAW = "od -An -N8 -tu8 /dev/urandom"
+SET_UP = ["scatter", "--index", "1", "--cache-setup", "--setup", f"{DRAW} > drawn", "--leaf", "cat drawn"]
 OLD_CLUSTER = "the job is not strict, because the cluster is below feature level 8"
 
 
@@ -72,6 +73,12 @@ def test_the_command_line_and_manifests_are_strict_by_default(new_cluster):
         assert (warned.returncode, warned.stdout) == (0, "file\n") and "data" in warned.stderr
 
 
+def test_a_cached_setup_is_reused_under_the_same_rules(new_cluster):
+    with new_cluster(1) as cluster:
+        strict, lenient, *again = (cluster.client().run(*SET_UP, *flags) for flags in ([], ["--no-strict"]) * 2)
+        assert strict != lenient and again == [strict, lenient]
+
+
 def test_http_and_python_are_strict_by_default(new_cluster):
     with new_cluster(1, http=True) as cluster:
         client, project = cluster.client(), doubtful_project(cluster)
@@ -92,7 +99,7 @@ def test_http_and_python_are_strict_by_default(new_cluster):
 
 def assert_pools_are_lenient(cluster, sources=REPOSITORY):
     done = python(cluster, "print(*cluster.map(abs, [-1], name='mapped').values())\n"
-                           "with cluster.executor(max_workers=1) as pool:\n"
+                           "with coterie.Executor(max_workers=1, cluster=cluster) as pool:\n"
                            "    print(pool.submit(abs, -2).result())\n"
                            "    jobs = cluster._transport.call('GET', '/v1/gathers')['gathers']\n"
                            "    print({'strict' in job['options'] for job in jobs if '.coterie/worker' in job['leaf']})\n", sources)
@@ -105,7 +112,7 @@ def test_expanded_objects_keep_the_option(programs, tmp_path):
     kinds = [("ScatterGather", {"leaf": "true", "index": 1}, 1), ("ScatterGather", service, 2),
              ("WorkQueue", {"image": "localhost/host", "command": ["true"]}, 1)]
     for kind, spec, least in kinds:
-        for target in ([], ["--for=kubernetes"]):
+        for target in ([], ["--for=kubernetes", "--without-secrets"]):
             unset, off = (client.run("expand", *target, "-f", "-", stdin=manifest(kind, "one", **spec, **more)) for more in ({}, {"strict": False}))
             assert "strict" not in unset.replace("restricted", "") and off.count("--no-strict") >= least, (kind, target)
 
@@ -140,8 +147,7 @@ def test_jobs_from_before_level_8_keep_their_rules(new_cluster, programs, previo
             assert old.attempt("scatter", "--name", name, "--index", "1", "--retries", "0", "--leaf", "exit 1", *flags).returncode
         apply(old, job_manifest("applied"))
         cached = ["scatter", "--index", "1", "--cache", "--leaf", DRAW]
-        set_up = ["scatter", "--index", "1", "--cache-setup", "--setup", f"{DRAW} > drawn", "--leaf", "cat drawn"]
-        drawn = [(words, old.run(*words), old.run(*words, "--strict")) for words in (cached, set_up)]
+        stored = [old.run(*cached), old.run(*cached, "--strict"), old.run(*SET_UP)]
 
         new = upgrade_held(cluster, programs)
         done = new.attempt("scatter", "--name", "held", "--index", "1", "--workdir", project, "--leaf", HIDDEN)
@@ -152,8 +158,8 @@ def test_jobs_from_before_level_8_keep_their_rules(new_cluster, programs, previo
         apply(new, new.run("expand", "-f", "-", stdin=job_manifest("by-hand")))
         until("the root submits its job", lambda: new.ask("gather", "show", "by-hand"))
         assert succeeds(new, "by-hand")
-        for words, lenient, strict in drawn:
-            assert (new.run(*words), new.run(*words, "--strict")) == (lenient, strict)
+        drawn = [(words, new.run(*words), new.run(*words, "--strict")) for words in (cached, SET_UP)]
+        assert [drawn[0][1], drawn[0][2], drawn[1][1]] == stored
 
         finish_upgrade(cluster)
         assert all("unchanged" in apply(new, job_manifest(name)) for name in ("applied", "applied-held"))
@@ -178,11 +184,13 @@ def test_a_stored_work_queue_keeps_its_rules_until_it_is_changed(new_cluster, pr
 
     def is_strict():
         """A strict worker buries the job."""
-        before = client.json("queue", "stats", "work")["current-jobs-buried"]
+        def counts():
+            return client.ask("queue", "stats", "work") or {}
+
+        before = counts().get("current-jobs-buried", 0)
         client.run("queue", "put", "work", stdin="job")
-        stats = until("the job ends", lambda: (now := client.json("queue", "stats", "work"))
-                      and not now["current-jobs-ready"] + now["current-jobs-reserved"] and now)
-        return stats["current-jobs-buried"] > before
+        until("the job ends", lambda: (now := counts()).get("current-jobs-ready") == now.get("current-jobs-reserved") == 0)
+        return counts()["current-jobs-buried"] > before
 
     def replace(*words, stdin=""):
         before = uid()
