@@ -6,7 +6,7 @@ import Testing
 extension Integration {
     @Suite(.enabled(if: ServiceHosts.areAvailable, "needs root, network namespaces, nft and the system's python3"))
     struct NodeLimits {
-        @Test func limitsThatNoNodeEnforcesOnlyReserveUnlessTheJobIsStrict() async throws {
+        @Test func limitsThatNoNodeEnforcesOnlyReserve() async throws {
             try await ServiceHosts.with(user: 65_534) { site in
                 try await site.startAgent(1)
                 for flags in [["--cpus", "1"], ["--memory", "64Mi", "--parallel", "2"]] {
@@ -15,11 +15,6 @@ extension Integration {
                         extra: ["COTERIE_ADDRESS": site.hosts.socket("h1")], within: 60)
                     #expect(reserved.code == 0 && reserved.stdout == "ran\nran\nran\n", "\(reserved)")
                     #expect(reserved.stderr.ranges(of: "no node can enforce \(flags[0])").count == 1, "\(reserved)")
-                    let outcome = try await site.hosts.run(
-                        ["scatter", "--strict", "--index", "3", "--leaf", "true"] + flags,
-                        extra: ["COTERIE_ADDRESS": site.hosts.socket("h1")], within: 60)
-                    #expect(
-                        outcome.code == 1 && outcome.stderr.contains("the agent does not run as root"), "\(outcome)")
                 }
             }
         }

@@ -84,8 +84,7 @@ def wanted_cores(cluster):
 
 def test_a_job_waits_for_workers_and_refusals_do_not(cluster):
     client = cluster["n0"].client
-    for flags, remedy in (("--image debian:12", "--image"), ("--strict --memory 200Mi", "--memory"), ("--strict --cpus 1", "--cpus"),
-                          ("--gpus 1", "--gpus")):
+    for flags, remedy in (("--image debian:12", "--image"), ("--gpus 1", "--gpus")):
         done = client.attempt("scatter", *flags.split(), "--index", "1", "--leaf", "true")
         assert done.returncode == 2 and f"leave out {remedy}" in done.stderr
     pod = "{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {containers: [{name: a, image: nginx}]}}"

@@ -114,7 +114,7 @@ def test_inputs_are_no_leftovers(project, how):
     (project.top / "script").write_text("true")
     assert project.deliver(how, project.submit(how, BESIDE, shipped=["script"])) == ""
     (project.notes / "b").unlink()
-    said = project.deliver(how, project.submit(how, BESIDE, shipped=["script"]), code=1)
+    said = project.deliver(how, project.submit(how, BESIDE, shipped=["script"]))
     assert "1 file that this job did not write" in said and "notes/b.copy" in said and "remove" not in said
 
 

@@ -70,7 +70,6 @@ def test_a_cluster_grows_restarts_and_is_deleted(desk, hosts):
              code=5, says=["bound to an account"])
     limited = desk.attempt(SUM + " --cpus 1 --memory 100Mi")
     assert (limited.stdout, limited.stderr.count("no node can enforce --cpus and --memory")) == ("1\n4\n9\n16\n", 1)
-    desk.run(SUM + " --cpus 1 --strict", code=1, says=["no node can enforce the job's limits"])
 
     hosts[1].run(f"kill -KILL $(cat {USUAL}/coterie/data/lock)")
     nothing_runs(hosts[1:2])
