@@ -152,6 +152,8 @@ def test_jobs_from_before_level_8_keep_their_rules(new_cluster, programs, previo
         new = upgrade_held(cluster, programs)
         done = new.attempt("scatter", "--name", "held", "--index", "1", "--workdir", project, "--leaf", HIDDEN)
         assert done.stderr.count(OLD_CLUSTER) == 1 and succeeds(new, "held"), done
+        # A strict job refuses an option that has no effect.
+        assert new.run("scatter", "--files", "project/file", "--decompress", "--leaf", "echo ran") == "ran\n"
         assert OLD_CLUSTER in new.attempt("apply", "-f", "-", stdin=job_manifest("applied-held")).stderr and succeeds(new, "applied-held")
         done = python(cluster, f"cluster.submit({HIDDEN!r}, name='python-held', workdir={project!r})")
         assert done.returncode == 0 and done.stderr.count(OLD_CLUSTER) == 1 and succeeds(new, "python-held"), done

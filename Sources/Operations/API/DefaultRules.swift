@@ -3,13 +3,28 @@ import Client
 import Model
 
 extension ScatterSupport {
-    /// Makes such a job lenient if the cluster, or the pod that submits it, still has the rules of 0.7.0. Returns a note
-    /// that says so. Call this before any check that depends on `strict`.
-    package func chooseRules(for spec: inout ScatterGatherSpec) -> String? {
-        let isInLenientPod: Bool = environmentVariable(ContainerSpec.lenientVariable) != nil
-        guard spec.strict, !spec.hasExplicitStrict, !isStrictByDefault || isInLenientPod else { return nil }
-        spec.strict = false
+    /// Why such a job is lenient, as a note for its submitter: the cluster, or the pod that submits it, still has the
+    /// rules of 0.7.0. Nil if it is strict.
+    var lenientDefault: String? {
+        guard !isStrictByDefault || environmentVariable(ContainerSpec.lenientVariable) != nil else { return nil }
         let reason: String = isStrictByDefault ? "this pod was applied" : "the cluster is"
         return "the job is not strict, because \(reason) below feature level \(FeatureLevel.strictByDefault)"
+    }
+
+    /// Sets `strict` to false if that is the default here, and returns the note. Call this before any check that
+    /// depends on `strict`.
+    package func chooseRules(for options: inout JobOptions) -> [String] {
+        guard options.strict == nil, let lenientDefault else { return [] }
+        options.strict = false
+        return [lenientDefault]
+    }
+}
+
+extension JobOptions {
+    /// Throws for the mistakes that are errors under all rules, which need no cluster to tell.
+    package func checkUnderAnyRules() throws(CoterieError) {
+        var lenient: JobOptions = self
+        lenient.strict = strict ?? false
+        try lenient.check()
     }
 }

@@ -17,7 +17,8 @@ extension ClusterAPI {
     {
         func warn(_ text: String) { onWarning("ScatterGather \(spec.name): \(text)") }
         var spec: ScatterGatherSpec = spec
-        let aboutRules: String? = spec.hasExplicitStrict ? nil : try await scatterSupport().chooseRules(for: &spec)
+        let aboutRules: String? = spec.hasExplicitStrict ? nil : try await scatterSupport().lenientDefault
+        if aboutRules != nil { spec.strict = false }
         spec.commandWarnings.forEach(warn)
         if spec.input == nil, !spec.takesInputFromJob, Sharder.readsInput(spec.sharder) {
             onWarning(

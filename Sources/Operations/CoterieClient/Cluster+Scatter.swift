@@ -100,16 +100,18 @@ extension Cluster {
     private nonisolated func submit(_ given: JobOptions, input: ScatterInput?, options: ScatterOptions) async throws
         -> Gather
     {
-        let aboutOptions: [String] = try given.check()
-        let spec: ScatterGatherSpec = try given.spec(id: String(hexadecimal(UInt64.random(in: 0 ... .max)).prefix(10)))
+        try given.checkUnderAnyRules()
+        let id: String = given.name ?? String(hexadecimal(UInt64.random(in: 0 ... .max)).prefix(10))
         let template: ManifestFile? = options.template.map { ManifestFile(name: "template", text: Array($0.utf8)) }
         let scope = JobScope()
         let operations = operations
         let warnings: [String] = try await operations.run(in: scope) { api in
             defer { scope.close() }
             let support: ScatterSupport = try await api.scatterSupport()
-            var spec: ScatterGatherSpec = spec
-            var warnings: [String] = support.chooseRules(for: &spec).map { [$0] } ?? []
+            var given: JobOptions = given
+            var warnings: [String] = support.chooseRules(for: &given)
+            let aboutOptions: [String] = try given.check()
+            let spec: ScatterGatherSpec = try given.spec(id: id)
             warnings += spec.commandWarnings + aboutOptions
             var request = try await api.request(for: spec, template: template, in: support) { warnings.append($0) }
             let tree = try await operations.tree(workdir: options.workdir, files: options.files, isStrict: spec.strict)
@@ -131,13 +133,13 @@ extension Cluster {
                 // because the job's results say why it ended.
                 if (error as? CoterieError)?.code == .conflict { return warnings }
                 // Cancel the job from a separate task, because the current task may itself be cancelled.
-                try? await LoopFuture(on: operations.loop) { [id = spec.name] () throws(CoterieError) in
+                try? await LoopFuture(on: operations.loop) { () throws(CoterieError) in
                     _ = try await operations.client.schedule(.cancelGather(id: id))
                 }.value()
                 throw error
             }
         }
-        return Gather(id: spec.name, warnings: warnings, cluster: self)
+        return Gather(id: id, warnings: warnings, cluster: self)
     }
 
     /// Finds a job that any client has submitted. Throws `notFound` if there is none.

@@ -70,6 +70,8 @@ package struct RootCommand: StrictCommand {
         guard leaf != nil || !given.sharders.isEmpty else { return options }
         guard let leaf else { throw CoterieError(.badInput, "root: --leaf is needed to submit a job") }
         given.leaf = leaf
+        // The node sets this variable in every pod that was applied below the level of strict jobs.
+        if given.strict == nil, environment(ContainerSpec.lenientVariable) != nil { given.strict = false }
         try given.check()
         guard !given.sharders.isEmpty else {
             throw CoterieError(
@@ -77,8 +79,6 @@ package struct RootCommand: StrictCommand {
         }
         options.spec = try given.spec(id: gather)
         options.spec?.sharesSlots = false
-        // The node sets this variable in every pod that was applied below the level of strict jobs.
-        if given.strict == nil, environment(ContainerSpec.lenientVariable) != nil { options.spec?.strict = false }
         (options.input, options.files) = (rows ?? input, files)
         return options
     }

@@ -68,11 +68,10 @@ package struct ScatterCommand: ParsableCommand {
         guard options.leaf != nil else {
             throw CoterieError(.badInput, "scatter: there is no command to run", hint: Self.leafAdvice)
         }
-        let warnings: [String] = try options.check()
+        try options.checkUnderAnyRules()
         let spec: ScatterGatherSpec = try options.spec(id: String(hexadecimal(.random(in: 0 ... .max)).prefix(10)))
         let id: String = spec.name
         if let why = ScatterPods.violation(id: id) { throw CoterieError(.badInput, "--name \(id): \(why)") }
-        for warning in warnings { writeWarning(warning) }
         let command = UnsafeTransfer(self)
         let hasAnswered = Mutex(false)
         do {
@@ -82,7 +81,7 @@ package struct ScatterCommand: ParsableCommand {
                 client.prepareToDial()
                 let support: ScatterSupport = try await ClusterAPI(client, loop).scatterSupport()
                 hasAnswered.withLock { $0 = true }
-                try await command.value.submit(spec, options, in: support, client, loop)
+                try await command.value.submit(id, options, in: support, client, loop)
             }
         } catch  where !hasAnswered.withLock({ $0 }) {
             // A mistake in the command is worth knowing without a cluster too.
@@ -105,23 +104,25 @@ package struct ScatterCommand: ParsableCommand {
 
     /// Finds and checks the job's files. The checks depend on the job's rules, and so on the cluster. This call blocks.
     private func localParts(of spec: ScatterGatherSpec, _ options: JobOptions) throws -> LocalParts {
+        let warnings: [String] = try options.check()
         let input = try CommandLineInput(source, options, for: spec)
-        for warning in spec.commandWarnings { writeWarning(warning) }
+        for warning in warnings + spec.commandWarnings { writeWarning(warning) }
         let files: [TreeFile] = try shipped.list(isStrict: spec.strict).files
         return (input, files, try readTemplate())
     }
 
     private func submit(
-        _ spec: ScatterGatherSpec, _ options: JobOptions, in support: ScatterSupport, _ client: ClusterClient,
+        _ id: String, _ options: JobOptions, in support: ScatterSupport, _ client: ClusterClient,
         _ loop: EventLoop
     )
         async throws
     {
         let api = ClusterAPI(client, loop)
-        var spec: ScatterGatherSpec = spec
-        support.chooseRules(for: &spec).map(writeWarning)
+        var options: JobOptions = options
+        support.chooseRules(for: &options).forEach(writeWarning)
+        var spec: ScatterGatherSpec = try options.spec(id: id)
         let (plan, files, templateFile): LocalParts = try await loop.blocking {
-            [spec, command = UnsafeTransfer(self)] in
+            [spec, options, command = UnsafeTransfer(self)] in
             Result { try command.value.localParts(of: spec, options) }
         }.get()
         try plan.checkStandardInput(options, for: spec)

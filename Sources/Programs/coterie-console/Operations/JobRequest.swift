@@ -41,6 +41,7 @@ struct JobRequest {
     init(body: JSONValue, id: String, in support: ScatterSupport) throws(CoterieError) {
         var options = JobOptions(body: body)
         if options.strict == nil, options.setup == JobRequest.pythonWorkerSetup { options.strict = false }
+        let aboutRules: [String] = support.chooseRules(for: &options)
         try JobRequest.addRecords(of: body, to: &options)
         options.decompress = body["decompress"].map { $0 == true }
         guard options.decompress == nil || options.fromJob != nil else {
@@ -53,7 +54,6 @@ struct JobRequest {
         }
         let aboutOptions: [String] = try options.check()
         spec = try options.spec(id: id)
-        let aboutRules: [String] = support.chooseRules(for: &spec).map { [$0] } ?? []
         spec.files = (body["files"]?.stringMap ?? [:]).mapValues { Array($0.utf8) }
         spec.input = body.string("input").map { Array($0.utf8) }
         if let path = spec.files.keys.first(where: { !$0.isPlainRelativePath }) {
