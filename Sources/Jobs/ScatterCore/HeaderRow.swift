@@ -4,6 +4,7 @@
 enum HeaderRow {
     typealias Cells = [ArraySlice<UInt8>]
 
+    private static let titleRows: Int = 4
     private static let missingValues: Set<String> = [
         "", "-", ".", "?", "na", "n/a", "#n/a", "nan", "null", "\\n", "none", "nil", "inf", "-inf",
     ]
@@ -18,27 +19,46 @@ enum HeaderRow {
         let isIndexed: Bool = rows.first?.map(\.isEmpty) == [true, false] && table[0].count == 2
         guard let index = isIndexed ? 0 : rows.firstIndex(where: isFull) else { return nil }
         let names: Cells = rows[index]
+        // The time in a log's first line has letters too, as a checksum has, but with many digits.
+        let hasFewDigits: Bool = names.allSatisfy { $0.count(where: isDigit) <= 4 }
+        if index > 0 {
+            guard index <= titleRows, hasFewDigits, rows[index...].allSatisfy({ $0.count == columns }) else {
+                return nil
+            }
+        } else if rows.prefix(2).allSatisfy({ $0.first?.first == UInt8(ascii: "#") }) {
+            return nil
+        }
         let body: [Cells] = rows[(index + 1)...].filter { $0.count == columns && $0 != names }
+        if countsYears(names), !body.isEmpty, !body.contains(where: countsYears) { return index }
         guard let values = values(in: body, below: names) else { return nil }
         // The row below the names may give units.
         if values.contains(where: { areNumbers($0[...], atLeast: 1) || areNumbers($0.dropFirst(), atLeast: 5) }) {
             return index
         }
-        // Identifiers and dates have letters too. So has the time in a log's first line, but that has many digits.
+        // Identifiers and some dates are no numbers, but all have digits.
         let hasCodes: Bool = zip(names, values).contains { name, column in
             !name.contains(where: isDigit) && column.count >= 5
                 && column.allSatisfy { $0.contains(where: isDigit) && $0.count <= 40 }
         }
-        return hasCodes && names.allSatisfy { $0.count(where: isDigit) <= 2 } ? index : nil
+        return hasCodes && hasFewDigits ? index : nil
     }
 
     /// Whether the first of these lines, which are split into words, names columns. Any text can be split so, and it
-    /// therefore takes more rows to tell.
+    /// therefore takes more rows to tell. Lines with `=` are assignments.
     static func isFirst(of lines: [Cells]) -> Bool {
-        guard let names = lines.first, lines.allSatisfy({ $0.count == names.count }),
+        guard let names = lines.first,
+            lines.allSatisfy({ $0.count == names.count && !$0.contains([UInt8(ascii: "=")]) }),
+            names.allSatisfy({ $0.contains(where: ColumnNames.isLetter) }),
             let values = values(in: Array(lines.dropFirst()), below: names)
         else { return false }
         return values.contains { areNumbers($0[...], atLeast: names.count == 1 ? 10 : 3) }
+    }
+
+    /// Whether a row has three successive years after a name, as the header of a time series does.
+    private static func countsYears(_ row: Cells) -> Bool {
+        let years: [Int] = row.suffix(8).compactMap { Int(String(decoding: $0, as: UTF8.self)) }
+        return row[0].contains(where: ColumnNames.isLetter) && years.count >= 3
+            && years.allSatisfy((1800...2200).contains) && zip(years, years.dropFirst()).allSatisfy { $0 + 1 == $1 }
     }
 
     /// The values that are present below each name. Nil if a cell of `names` looks like data.

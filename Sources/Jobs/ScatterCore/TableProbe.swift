@@ -86,6 +86,9 @@ struct TableProbe: Sendable {
         guard multilineCell == nil, let layout, let lineBreak = row.bytes.firstIndex(of: 10),
             let cells = TableProbe.cells(of: row.bytes, at: layout.delimiter), cells.count == layout.columns
         else { return }
+        // TSV is often written without quoting, and then two lone quotes may enclose whole rows.
+        let areRows: Bool = row.bytes.split(separator: 10).allSatisfy { $0.count { $0 == 9 } == layout.columns - 1 }
+        guard layout.delimiter != 9 || !areRows else { return }
         multilineCell = row.start + UInt64(cells.last { $0.end < lineBreak }.map { $0.end + 1 } ?? 0)
     }
 
@@ -112,14 +115,15 @@ struct TableProbe: Sendable {
         }
     }
 
-    /// The number of cells that the rows of a table have, and how many have it. A title may precede them, and a quarter
-    /// may differ. Nil if these are not the rows of a table.
+    /// The number of cells that the rows of a table have, and how many have it. Either a title precedes them, or a quarter
+    /// may differ, but not both, which a list in source code would satisfy. Nil if these are not the rows of a table.
     private static func usualWidth(of widths: [Int]) -> (columns: Int, rows: Int)? {
         let tally: [(columns: Int, rows: Int)] = widths.filter { $0 > 1 }.map { width in
             (width, widths.count { $0 == width })
         }
         guard let usual = tally.max(by: { $0.rows < $1.rows }), let first = widths.firstIndex(of: usual.columns),
-            usual.rows >= max(2, first), 4 * usual.rows >= 3 * (widths.count - first)
+            usual.rows >= max(2, first),
+            first > 0 ? usual.rows == widths.count - first : 4 * usual.rows >= 3 * widths.count
         else { return nil }
         return usual
     }
