@@ -26,6 +26,9 @@ class Input:
     compression: str = ""
     #: `truncated` compressed data, or an `incomplete` last record.
     damage: str = ""
+    #: For lines that evidently are a `table`, `FASTQ` or `FASTA`; and whether the job says that they are plain lines all the same.
+    resembles: str = ""
+    is_declared_plain: bool = False
     #: What the client is given.
     data: bytes = b""
 
@@ -84,6 +87,8 @@ class Job:
     has_absolute_paths: bool = False
     #: A stream leaf prints a line that answers no request, and has no ids.
     has_stray_line: bool = False
+    #: The leaf writes a file outside of $COTERIE_OUT.
+    discards_file: bool = False
     #: The axes of a grid over files or rows.
     grid: dict = field(default_factory=dict)
     has_second_credential: bool = False
@@ -138,7 +143,7 @@ class Job:
             kind, _, detail = source.format.partition(":")
             formats = {"csv": {"csv": True}, "nul": {"nulTerminated": True}, "start": {"recordStart": detail}}
             options |= formats.get(kind) or ({"recordLines": int(detail)} if detail else {})
-            options |= {"header": len(source.header)} if source.header and kind != "csv" else {}
+            options |= {"header": len(source.header)} if source.header and kind != "csv" or source.is_declared_plain else {}
         switches = {"input": source, "decompress": self.decompress, "workdir": self.tree.is_workdir, "files": self.tree.named}
         return self.options | options | {name: True for name, value in switches.items() if value}
 

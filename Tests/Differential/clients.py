@@ -153,7 +153,9 @@ class CommandLine(Client):
 
     def collect(self, *words, stdin=b""):
         out, flags = self.new_folder(), ["--summary", self.project.parent / "summary"]
-        allows_out = self.job.returns_files if self.job.is_strict else "streamLeaf" not in self.job.options
+        # Then a strict job would rightly fail for lack of a returned file.
+        loses_all_files = self.job.is_strict and self.job.discards_file and not self.job.returns_files
+        allows_out = "streamLeaf" not in self.job.options and not loses_all_files
         flags += ["--out", out] * allows_out
         flags += [self.use("propagate")] if "propagate" in self.job.options else []
         self.use("summary", *["out"] * self.job.returns_files)

@@ -31,8 +31,8 @@ SCHEDULE = {
 }
 #: The features that make a case ambiguous. judge.py decides whether they did.
 ODDITIES = (
-    "new columns", "undeclared compression", "truncated", "equal rows", "archive", "incomplete", "utf-16", "discarded file", "name clash",
-    "memory", "deadline", "numbers in the cache", "stray line",
+    "new columns", "undeclared records", "truncated", "equal rows", "archive", "incomplete", "utf-16", "discarded file", "name clash",
+    "memory", "deadline", "numbers in the cache", "stray line", "undeclared compression",
 )
 #: How many jobs leave `strict` out, turn it off, and turn it on.
 RULES = {None: 75, False: 20, True: 5}
@@ -98,7 +98,8 @@ def small_job(rng, oddity, fault):
     kinds = {"lines": 24, "table": 24, "sequences": 7, "arguments": 7, "parameters": 6, "files": 5, "folders": 4, "rows": 7, "project": 11, "make": 6}
     kind = {
         "new columns": "table", "equal rows": "table", "incomplete": "sequences", "name clash": "files", "numbers in the cache": "lines",
-        "undeclared compression": "lines", "stray line": "lines", "archive": "lines", **dict.fromkeys(["truncated", "utf-16"], rng.choice(["lines", "table"])),
+        **dict.fromkeys(["undeclared compression", "undeclared records", "stray line", "archive"], "lines"),
+        **dict.fromkeys(["truncated", "utf-16"], rng.choice(["lines", "table"])),
     }.get(oddity) or pick(rng, kinds)
     if kind in ("project", "make"):
         result = project_job(rng) if kind == "project" else make_job(rng)
@@ -152,16 +153,23 @@ def record_job(rng, kind, oddity):
         source = inputs.table(rng, repeats_header=(states_header or columns == "same") and rng.random() < 0.2)
     elif kind == "sequences":
         source = inputs.sequences(rng)
+    elif oddity == "undeclared records" or not oddity and rng.random() < 0.12:
+        source = inputs.structured_lines(rng)
+        source.is_declared_plain = not oddity and rng.random() < 0.6
     else:
         source = inputs.text_lines(rng, b"\0" if rng.random() < 0.12 else None)
     sharder = pick(rng, {"lines": 10, "shards": 4, "bytes": 3, "auto": 2})
     value = {"lines": rng.randint(max(1, len(source.records) // 6), 8), "shards": rng.randint(1, 5), "bytes": rng.randint(30, 300)}
     result = Job("", sharder, value.get(sharder), source)
+    if source.resembles:
+        # These cuts fall within records.
+        result.sharder, result.value = "lines", rng.choice([5, 7])
+    suits_stream = source.format == "lines" and source.encoding != "binary" and not source.resembles
     if kind == "table":
         leaves.for_table(rng, result, columns)
         if states_header:
             result.options["outputHeader"] = result.result_header
-    elif source.format == "lines" and source.encoding != "binary" and (oddity == "stray line" or not oddity and rng.random() < 0.15):
+    elif suits_stream and (oddity == "stray line" or not oddity and rng.random() < 0.15):
         leaves.for_stream(rng, result)
         if oddity:
             leaves.add_stray_line(rng, result)
@@ -276,7 +284,7 @@ def vary(rng, job, oddity, fault):
     if not oddity and rng.random() < 0.1:
         options["shell"] = "bash"
     if oddity == "discarded file":
-        job.leaf = f"{job.leaf}; echo lost > {rng.choice(['result.txt', 'total'])}"
+        job.leaf, job.discards_file = f"{job.leaf}; echo lost > {rng.choice(['result.txt', 'total'])}", True
     elif oddity == "memory":
         job.leaf, job.sharder, job.value, job.input = "head -c 100000000 /dev/zero | tail | wc -c", "index", 1, None
         job.options, job.grid, job.decompress = {"memory": SMALL_MEMORY, "retries": 0}, {}, False

@@ -22,6 +22,10 @@ def unpack(archive):
         return {entry.name: tar.extractfile(entry).read() for entry in tar if entry.isfile()}
 
 
+def format_of(source):
+    return {"records": source.format} | ({"header": len(source.header)} if source.header or source.is_declared_plain else {})
+
+
 class HTTP(Client):
     ports = HTTP_PORTS
     table_name = Table.HTTP
@@ -43,7 +47,7 @@ class HTTP(Client):
             options["cpuMilli"] = round(job.options["cpus"] * 1000)
         if self.is_inline():
             options |= {self.use("files"): self.texts} if self.texts else {}
-            options |= {"input": job.input.data.decode(), "records": job.input.format, "header": len(job.input.header)} if job.input else {}
+            options |= {"input": job.input.data.decode()} | format_of(job.input) if job.input else {}
             options |= {"input": job.sheet.decode()} if job.sharder == "rows" else {}
             self.messages += json.loads(self.request("POST", "", options))["warnings"]
             return
@@ -81,7 +85,7 @@ class HTTP(Client):
     def send_input(self):
         source, rng, headers = self.job.input, self.rng, {}
         data = source.data if source else self.archive(self.job.value, self.job.has_absolute_paths) if self.job.sharder == "files" else b""
-        path = "input?" + urlencode({"records": source.format, "header": len(source.header)} if source else {}).replace("+", "%20")
+        path = "input?" + urlencode(format_of(source) if source else {}).replace("+", "%20")
         data = self.rows() if self.job.sharder == "rows" else data
         path += "folders=1" * self.job.has_folders
         if rng.random() < 0.4:

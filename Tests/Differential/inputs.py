@@ -91,6 +91,15 @@ def sequences(rng):
     return Input(f"start:{prefix}", [f"{prefix}r{n}\n{body}".encode() for n, body in enumerate(bodies)])
 
 
+def structured_lines(rng):
+    """A table, FASTQ or FASTA, each line of which is a record of its own."""
+    kind, first, record = rng.choice([
+        ("table", "id,country\n", "{},DE\n"), ("FASTQ", "", "@r{}\nACGT\n+\nIIII\n"), ("FASTA", "", ">r{}\nACGT\nTTGA\n"),
+    ])
+    text = first + "".join(map(record.format, range(rng.randint(9, 12))))
+    return Input("lines", text.encode().splitlines(keepends=True), resembles=kind)
+
+
 def drop_last_terminator(source):
     last = source.records[-1].removesuffix(b"\0") if source.format == "nul" else source.records[-1].removesuffix(b"\n").removesuffix(b"\r")
     source.records[-1] = last or source.records[-1]

@@ -57,14 +57,14 @@ def ambiguity(job, fault, decompresses, reference):
     if is_cut_as_text(job, decompresses):
         name = source.compression or source.encoding
         return Ambiguity(f"the input is {name}, which the client does not decode", name, REFUSAL if source.format == "csv" else doubt)
+    if source and source.resembles and job.is_strict and not source.is_declared_plain and not job.wants_raw_input:
+        return Ambiguity(f"the input is evidently {source.resembles}", f"looks like (a )?{source.resembles}", REFUSAL, may_print=False)
     if source and source.damage == "truncated":
         return Ambiguity("the compressed input is truncated", "truncated", REFUSAL)
     if source and source.damage:
         return Ambiguity("the last record is incomplete", "last record", doubt)
     if may_refuse_header(job, reference) and has_apparent_header(reference.results):
-        return Ambiguity("all results of a strict job begin with the same words", "may be a repeated header", REFUSAL)
-    if job.is_strict and job.returns_files and not reference.results and not reference.failures:
-        return Ambiguity("a strict job without shards returns no file", "no file", REFUSAL_OR_SUCCESS)
+        return Ambiguity("all results of a strict job begin with the same words", "may be a repeated header", REFUSAL_OR_SUCCESS)
     if reference.discarded and job.is_strict and job.sharder == "files" and not any(reference.results) and not reference.outcome.files:
         return Ambiguity("the only product of the files is discarded", "COTERIE_OUT", REFUSAL)
     if reference.discarded:
@@ -181,7 +181,7 @@ def refusal_verdict(reference, actual, ambiguous, is_unordered):
     if not names_cause(actual, ambiguous.cause):
         return f"{actual.state} without saying that {ambiguous.reason}"
     if actual.output and not ambiguous.may_print:
-        return "failed, but printed answers that belong to other shards"
+        return "failed, but printed results that are wrong"
     output = without_repeats(actual.output or b"", ambiguous.repeated_header)
     return None if has_whole_results(output, reference, is_unordered) else "failed with output that is not whole results"
 

@@ -31,7 +31,7 @@ from option_table import BY_NAME, unknown_to
 from trial import Trial
 
 AMBIGUOUS_SHARE = 0.1
-#: The seeds of a default run include all of `generator.SCHEDULE`, and each oddity.
+#: The seeds of a default run include all of `generator.SCHEDULE`, and most oddities.
 DEFAULT_CASES = 140
 SHORT_SEEDS = sorted({*range(1, 41), *generator.SCHEDULE})
 

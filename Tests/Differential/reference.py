@@ -92,7 +92,7 @@ def words(job):
     if job.input.format == "nul":
         return [record.removesuffix(b"\0") for record in job.input.records]
     lines = [record.removesuffix(b"\n").removesuffix(b"\r") for record in job.input.records]
-    return [line for line in lines if line or not job.is_strict]
+    return [line for line in lines if line.strip() or not job.is_strict]
 
 
 def combinations(axes):
