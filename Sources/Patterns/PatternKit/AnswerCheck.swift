@@ -80,12 +80,13 @@ package struct AnswerCheck: Sendable {
     /// program may be in its usual state: nothing suggests that it can be seen waiting, or it listens after its first answer.
     mutating func deadlinePassed() { isOverdue = true }
 
-    mutating func look(_ state: InputState, now: MonotonicTime) -> Verdict {
+    /// - Parameter isUnusual: whether the program does something that it never did without a request.
+    mutating func look(_ state: InputState, isUnusual: Bool = false, now: MonotonicTime) -> Verdict {
         let waited: TimeSpan = now - answeredAt
         isListening = state == .listening
         if state != .working { hasWaitedForInput = true }
         guard state != .blocked else { return end(.checked, lasting: nil) }
-        let isUsual: Bool = mode == .single && (lastingState == state || lastingState == .working)
+        let isUsual: Bool = mode == .single && (lastingState == state && !isUnusual || lastingState == .working)
         if isUsual, skips.count < skips.gap { return end(.skipped, lasting: state) }
         let mayBeUsual: Bool = !hasWaitedForInput || isListening && !hasEndedCheck
         guard waited >= timeout(isUsual: isUsual) || isOverdue && mayBeUsual else {

@@ -46,7 +46,7 @@ package final class AnswerWatch {
     private func look(at process: StreamProcess, _ looked: @escaping (AnswerCheck.Verdict) -> Void) {
         // The exit of a process decides about its held answers.
         while case let state = process.inputState(isEarly: rules.isEarly(now: loop.now)), !process.isEnding {
-            let verdict: AnswerCheck.Verdict = rules.look(state, now: loop.now)
+            let verdict: AnswerCheck.Verdict = rules.look(state, isUnusual: process.isUnusuallyBusy, now: loop.now)
             guard case .lookAgain(let pause) = verdict else { return looked(verdict) }
             guard pause < AnswerCheck.pauses.lowerBound else {
                 timer.start(after: pause) { [weak self] in self?.look(at: process, looked) }

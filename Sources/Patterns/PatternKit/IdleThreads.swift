@@ -10,7 +10,13 @@ struct IdleThreads {
         var writtenBytes: UInt64
     }
 
-    enum Comparison { case same, running, different }
+    enum Comparison {
+        case same
+        case running
+        /// A thread is in a call in which none was while the command was idle.
+        case unusual
+        case different
+    }
 
     private struct Place: Hashable {
         var process: Int32
@@ -48,7 +54,7 @@ struct IdleThreads {
         var missing: [Place] = inputWaits
         for member in members {
             let place: Place = Place(process: member.files.process, call: member.files.call)
-            guard idleCalls.contains(place) else { return place.call == .running ? .running : .different }
+            guard idleCalls.contains(place) else { return place.call == .running ? .running : .unusual }
             missing.removeAll { $0 == place }
         }
         guard missing.isEmpty else { return .different }

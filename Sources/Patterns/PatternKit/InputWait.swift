@@ -44,6 +44,9 @@ final class InputWait {
     /// The most ``IdleThreads``. Each keeps two descriptors open.
     private static let idleLimit: Int = 64
 
+    /// Whether the latest look has found one of the ``IdleThreads`` busy in a way that the idle command never was.
+    private(set) var isUnusual: Bool = false
+
     private let inode: ino_t
     private let leader: Int32
     private var idle: IdleThreads?
@@ -69,6 +72,7 @@ final class InputWait {
     func state(outputBytes: UInt64, isEarly: Bool) -> InputState {
         surveyed = []
         let comparison: IdleThreads.Comparison? = idle?.compare(outputBytes: outputBytes)
+        isUnusual = comparison == .running || comparison == .unusual
         if comparison == .same, let idle { return idle.state }
         if comparison == .running, isEarly { return .working }
         let state: InputState

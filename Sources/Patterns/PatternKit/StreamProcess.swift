@@ -243,6 +243,9 @@ package final class StreamProcess {
         return state
     }
 
+    /// Whether the last ``inputState(isEarly:)`` has found the child doing what it never did without a request.
+    var isUnusuallyBusy: Bool { inputWait?.isUnusual ?? false }
+
     /// Takes the child's state at the last ``inputState(isEarly:)`` as that in which it has no request. Later calls are
     /// then much faster, and ignore its background work.
     func rememberIdleState() { inputWait?.rememberIdleState(outputBytes: outputBytes) }
