@@ -107,7 +107,7 @@ extension Integration {
                     cluster,
                     #"""
                     fails 0 --index 1 --leaf '(while kill -0 $$ 2>/dev/null; do :; done; echo late) & echo early'; wc -c < said
-                    fails 0 --index 1 --leaf 'tail -f /dev/null & echo served'; grep -c 'left running were killed' said
+                    fails 0 --no-strict --index 1 --leaf 'tail -f /dev/null & echo served'; grep -c 'left running were killed' said
                     """#, prints: "early\nlate\n0\nserved\n1\n")
             }
         }
@@ -119,7 +119,7 @@ extension Integration {
                     cluster,
                     #"""
                     held='until [ -e /tmp/free ]; do sleep 0.01; done'
-                    fails 0 --index 1 --leaf "\#(wrapper) sh -c '$held' >\$COTERIE_OUT/f & sleep 0.2" --out out
+                    fails 0 --no-strict --index 1 --leaf "\#(wrapper) sh -c '$held' >\$COTERIE_OUT/f & sleep 0.2" --out out
                     grep -c 'left running were killed' said
                     first="\#(wrapper) flock /tmp/lock sh -c 'touch /tmp/began; $held' & wait"
                     fails 0 --no-strict --index 1 --parallel 1 --shard-timeout 3s --retries 10 \

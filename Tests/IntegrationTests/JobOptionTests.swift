@@ -159,7 +159,9 @@ extension Integration {
                         """)
                 let client = try await Cluster.connect(to: cluster.nodes[0].socket)
                 let warnings = Warnings()
-                _ = try await client.scatter("sleep 60 & echo > lost", over: .count(1)).output {
+                var lenient = ScatterOptions()
+                lenient.strict = false
+                _ = try await client.scatter("sleep 60 & echo > lost", over: .count(1), options: lenient).output {
                     warnings.all.append($0)
                 }
                 #expect(warnings.all.count == 2 && warnings.all[0].contains("discarded: lost"), "\(warnings.all)")

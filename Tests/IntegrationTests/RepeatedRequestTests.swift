@@ -128,7 +128,7 @@ extension Integration {
                     #expect(head.contains("Content-Length: \(text.count)\r\n"), "\(head)")
                 }
                 let writer =
-                    #"{"name": "files", "leaf": "touch é $COTERIE_OUT/a; tail -f /dev/null &", "merge": "touch total"}"#
+                    #"{"name": "files", "strict": false, "leaf": "touch é $COTERIE_OUT/a; tail -f /dev/null &", "merge": "touch total"}"#
                 try await runner.ok("POST /v1/gathers", writer)
                 let notes = try runner.head("GET /v1/gathers/files/output")
                 for text in [

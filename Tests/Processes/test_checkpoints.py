@@ -104,7 +104,7 @@ def test_the_option_leaves_a_commands_buffers_alone(new_cluster):
 signal.signal(signal.SIGALRM, lambda *_: None)
 signal.setitimer(signal.ITIMER_REAL, 0.01, 0.01)
 print("line\\n" * 1_000_000, end="")"""
-    leaf = """python3 -c "$PROGRAM" | (sleep 0.5; wc -l); env | cut -d= -f1 | sort"""
+    leaf = """python3 -c "$PROGRAM" | (sleep 0.5; wc -l); env | cut -d= -f1 | grep -vx PYTHONPATH | sort"""
     with new_cluster(1) as cluster:
         without = cluster.client().run("scatter", "--index=1", f"--env=PROGRAM={program}", "--leaf", leaf)
         assert without.startswith("1000000\n") and scatter(cluster.client(), leaf, f"--env=PROGRAM={program}").stdout == without
@@ -221,12 +221,12 @@ def test_a_shortened_result_carries_its_warning_along(new_cluster):
         for number, early in enumerate(["echo early", "python3 -c 'import os; print(1, flush=True); os._exit(0)'", "touch $COTERIE_OUT/early"]):
             leaf = f"if {FIRST}; then {early}; {SAVE}; exit 1; fi; echo late"
             for name in (f"first{number}", f"cached{number}"):
-                done = scatter(client, leaf, "--cache", f"--name={name}")
+                done = scatter(client, leaf, "--no-strict", "--cache", f"--name={name}")
                 assert done.stdout == "late\n" and "continued from a checkpoint" in done.stderr, done.stderr
             assert ran(client, f"cached{number}") == 0
         later = client.attempt("scatter", "--from=cached0", "--leaf=cat")
         assert later.stdout == "late\n" and "continued from a checkpoint" in later.stderr, later.stderr
-        client.run("scatter", "--index=1", "--cache", "--name=without", "--leaf", leaf)
+        client.run("scatter", "--index=1", "--no-strict", "--cache", "--name=without", "--leaf", leaf)
         assert ran(client, "without") == 1
 
 
@@ -240,8 +240,47 @@ def test_a_strict_shard_is_warned_only_if_it_saves_after_output(new_cluster):
     with new_cluster(1) as cluster:
         done = scatter(cluster.client(), f"{SAVE}; sleep 1; echo result; sleep 1", "--strict")
         assert (done.returncode, done.stdout, done.stderr) == (0, "result\n", "")
+        done = scatter(cluster.client(), f"{SAVE}; echo result")
+        assert (done.returncode, done.stdout, done.stderr) == (0, "result\n", "")
         done = scatter(cluster.client(), f"echo early; {SAVE}; sleep 1; {SAVE}; sleep 1", "--strict")
         assert (done.returncode, done.stderr.count("cannot continue")) == (0, 1), done.stderr
+
+
+def test_the_first_version_after_output_is_reported_and_only_a_retry_can_accept_it(new_cluster):
+    with new_cluster(1) as cluster:
+        client = cluster.client()
+        leaf = f"if [ -e state ]; then echo continued; exit; fi; echo early; {SAVE}; [ $COTERIE_ATTEMPT = 1 ] && [ $HOLD = 1 ] && sleep 600"
+        scatter(client, leaf, "--detach", "--name=running", "--env=HOLD=1")
+        (warning,) = until("the job warns", lambda: client.json("gather", "show", "running").get("checkpointWarnings"))
+        assert "wrote to standard output" in warning and ">&2" in warning and "--checkpoints keep" in warning
+        client.run("gather", "cancel", "running")
+
+        flags = ("--env=HOLD=0", "--cache", "--retries=1")
+        assert scatter(client, leaf, "--name=j", *flags).returncode == 1
+        assert client.attempt("gather", "retry", "j").returncode == 1
+        done = client.attempt("gather", "retry", "j", "--checkpoints=keep")
+        assert (done.returncode, done.stdout) == (0, "continued\n") and "continued from a checkpoint" in done.stderr, done.stderr
+        assert scatter(client, leaf, *flags).returncode == 1, "the cache must not serve the shorter output"
+
+
+def test_what_python_has_printed_before_a_version_is_not_lost(new_cluster):
+    program = """import os, sys, sitecustomize
+log = getattr(sys, sys.argv[1])
+first = int(open("state").read()) if os.path.exists("state") else 0
+for step in range(first, 3):
+    print(step, file=log)
+    with open("state.tmp", "w") as file: file.write(str(step + 1))
+    os.replace("state.tmp", "state")
+    if step == 1 and os.environ["COTERIE_ATTEMPT"] == "1": os._exit(1)
+print("from", first, sitecustomize.OWNER)"""
+    with new_cluster(1) as cluster:
+        client = cluster.client()
+        (client.directory / "sitecustomize.py").write_text("OWNER = 'user'")
+        flags = (f"--env=PROGRAM={program}", "--file=sitecustomize.py", "--env=PYTHONPATH=.")
+        done = scatter(client, 'python3 -c "$PROGRAM" stdout', *flags)
+        assert done.stdout == "0\n1\n2\nfrom 0 user\n" and "cannot continue" in done.stderr, done.stderr
+        done = scatter(client, 'python3 -c "$PROGRAM" stderr', *flags)
+        assert done.stdout == "from 2 user\n" and "warning" not in done.stderr, done.stderr
 
 
 @pytest.mark.parametrize("which", [(), ("--shard=0",)], ids=["job", "shard"])

@@ -27,6 +27,11 @@ private func warnings(_ leaf: String, _ change: (inout ScatterGatherSpec) -> Voi
     ])
     func otherSlashesAreNot(leaf: String) { #expect(warnings(leaf).isEmpty) }
 
+    @Test func aHostsProgramIsNoDataToShip() {
+        #expect(warnings("/home/ada/envs/study/bin/python sim.py").isEmpty)
+        #expect(warnings("/home/ada/bin/tool /data/a").map { $0.hasPrefix("the leaf names \"/data") } == [true])
+    }
+
     @Test func theSetupAndTheGridCountToo() {
         #expect(warnings("true") { $0.setup = "cp /data/a ." }.first?.hasPrefix("the setup names") == true)
         #expect(warnings("true") { $0.grid = ["n=1..2", "f=a,/data/a"] }.first?.hasPrefix("the grid names") == true)
