@@ -58,7 +58,7 @@ extension Integration {
                     cluster,
                     #"""
                     mkdir a b; echo a > a/f.txt; echo b > b/f.txt; ln -s none b/gone.txt
-                    fails 2 --files "$PWD/b/*.txt" --file "$PWD/a/f.txt" --leaf 'cat "$1" f.txt'
+                    fails 2 --no-strict --files "$PWD/b/*.txt" --file "$PWD/a/f.txt" --leaf 'cat "$1" f.txt'
                     grep -c -e 'would replace the shipped f.txt' -e 'gone.txt": the link leads to no file' said
                     fails 1 --files "$PWD/b/f.txt" --setup 'echo made > f.txt' --leaf 'cat "$1"'
                     grep -c 'would replace another f.txt.*submit a new job' said

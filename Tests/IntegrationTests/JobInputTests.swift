@@ -25,7 +25,7 @@ extension Integration {
                     coterie gather shards xz | awk 'END { print (NR < 100) }'
                     bzip2 < plain | coterie scatter --shards 2 --decompress --leaf 'wc -l' 2>&1
                     coterie scatter --input plain.xz --shards 1 --leaf cat 2>&1 | cmp - plain.xz
-                    coterie scatter --input plain.xz --lines 100000 --leaf true 2>&1 | grep -c 'with xz.*--decompress'
+                    coterie scatter --no-strict --input plain.xz --lines 100000 --leaf true 2>&1 | grep -c 'with xz.*--decompress'
                     head -c -9 plain.xz | coterie scatter --leaf true 2> said || grep -c 'is truncated' said
                     coterie scatter --input plain --input=plain.xz --leaf cat 2> said || grep -c 'more than once' said
                     echo 1 | coterie scatter --args --retries 1 --retries 2 --leaf 'echo {}; [[ 1 ]] || true' 2> said
@@ -54,13 +54,13 @@ extension Integration {
                     gzip < plain.xz | job b '"shards":2' '?decompress=1' -H 'Content-Encoding: gzip'; api /b/output | cmp - plain
                     job c '"shards":1' '' < plain.xz; api /c/output | cmp - plain.xz
                     printf 'h\n1\n2\n' | bzip2 | job d '"lines":1' '?records=csv'
-                    job e '"lines":1000000' '' < plain.gz | grep -c 'compressed with gzip'
+                    job e '"lines":1000000,"strict":false' '' < plain.gz | grep -c 'compressed with gzip'
                     echo 1 | job f '"lines":1' '' -H 'Content-Encoding: br' | grep -c 'badInput.*not supported'
                     seq 9 | job g '"lines":1' '' -H 'Content-Encoding: gzip' | grep -c 'badInput.*cannot decompress'
                     head -c 9999 plain.gz | job h '"shards":1' '' -H 'Content-Encoding: gzip' | grep -c 'badInput.*is truncated'
                     # More than can be decoded at a time: a failed upload frees its place.
                     for i in $(seq 9); do head -c 99 plain.xz | job x$i '"shards":1' '?decompress=1'; done | grep -c 'is truncated'
-                    api '' -d '{"leaf":"echo {}","args":true,"input":"a\rb\r"}' | grep -c 'not replaced.*carriage return'
+                    api '' -d '{"leaf":"echo {}","args":true,"strict":false,"input":"a\rb\r"}' | grep -c 'not replaced.*carriage return'
                     """#,
                     prints: """
                         {"shards":1,"warnings":[]}
@@ -84,6 +84,7 @@ extension Integration {
                 unchanged.decompress = false
                 for (input, options, output) in [
                     (.file(path, .lines(2)), .init(), Array("1\n2\n3\n4\n".utf8)),
+                    (.data(packed, .lines(2)), .init(), Array("1\n2\n3\n4\n".utf8)),
                     (.file(path, .shards(1)), .init(), Array("1\n2\n3\n4\n".utf8)),
                     (.file(path, .shards(1)), unchanged, packed),
                     (.data(packed, .shards(1)), decompressing, Array("1\n2\n3\n4\n".utf8)),
@@ -91,13 +92,19 @@ extension Integration {
                     let job = try await client.scatter("cat", over: input, options: options)
                     #expect(try await job.output() == output && job.warnings == [])
                 }
-                let warned = try await client.scatter("source a", over: .data(packed, .lines(100)))
+                let refusal = await #expect(throws: CoterieError.self) {
+                    try await client.scatter("cat", over: .text("id,n\n1,2\n", .lines(1)))
+                }
+                #expect(refusal?.message.contains("use format: .csv") == true)
+                var lenient = ScatterOptions()
+                lenient.strict = false
+                let warned = try await client.scatter("source a", over: .data(packed, .lines(100)), options: lenient)
                 #expect(warned.warnings.map { $0.contains("/bin/sh") || $0.contains("with xz") } == [true, true])
                 try await check(
                     cluster,
                     #"""
                     echo '{"apiVersion": "coterie.internal/v1alpha1", "kind": "ScatterGather", "metadata": {"name": "m"},
-                        "spec": {"leaf": "echo {}", "args": true, "input": "\ud83d\ude00\rb\r"}}' > m.json
+                        "spec": {"leaf": "echo {}", "args": true, "strict": false, "input": "\ud83d\ude00\rb\r"}}' > m.json
                     coterie apply -f m.json 2>&1 | grep -c -e 'not replaced' -e 'carriage return'
                     """#, prints: "2\n")
             }

@@ -84,7 +84,7 @@ extension Integration {
                     printf '\357\273\277a\r\nb\377\n' | coterie scatter --args --leaf 'printf %s "$1" | od -An -tx1'
                     printf 'a\nb\0c\0' | coterie scatter -0 --args --leaf 'echo "<$1>"'
                     printf '>a\nAC\nGT\n>b\nTT\n' | coterie scatter --record-start '>' --lines 1 --leaf 'wc -l'
-                    seq 100000 | gzip | coterie scatter --shards 4 --leaf true 2>&1 | grep -c compressed
+                    seq 100000 | gzip | coterie scatter --shards 4 --leaf cat | cmp - <(seq 100000) && echo 1
                     """#, prints: " 61\n 62 ff\n<a\nb>\n<c>\n3\n2\n1\n")
             }
         }

@@ -66,11 +66,16 @@ enum HeaderRow {
         var columns: [Cells] = []
         for (index, name) in names.enumerated() {
             let column: Cells = body.map { $0[index] }
-            guard name.isEmpty || !isNumber(name) && !column.contains(name) else { return nil }
+            guard name.isEmpty || !isNumber(name) && !column.contains(name) && isBalanced(name) else { return nil }
             let isName: Bool = name.contains(where: ColumnNames.isLetter) && !isMissing(name)
             columns.append(isName ? column.filter { !isMissing($0) } : [])
         }
         return columns
+    }
+
+    /// A delimiter between brackets belongs to code or prose.
+    private static func isBalanced(_ cell: ArraySlice<UInt8>) -> Bool {
+        cell.count(where: "[{".utf8.contains) == cell.count(where: "]}".utf8.contains)
     }
 
     private static func areNumbers(_ cells: Cells.SubSequence, atLeast count: Int) -> Bool {

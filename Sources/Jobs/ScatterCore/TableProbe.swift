@@ -87,8 +87,8 @@ struct TableProbe: Sendable {
             let cells = TableProbe.cells(of: row.bytes, at: layout.delimiter), cells.count == layout.columns
         else { return }
         // TSV is often written without quoting, and then two lone quotes may enclose whole rows.
-        let areRows: Bool = row.bytes.split(separator: 10).allSatisfy { $0.count { $0 == 9 } == layout.columns - 1 }
-        guard layout.delimiter != 9 || !areRows else { return }
+        let tabs: [Int] = row.bytes.split(separator: 10).map { $0.count { $0 == 9 } }
+        guard layout.delimiter != 9 || 2 * tabs.count(where: { $0 == layout.columns - 1 }) <= tabs.count else { return }
         multilineCell = row.start + UInt64(cells.last { $0.end < lineBreak }.map { $0.end + 1 } ?? 0)
     }
 
