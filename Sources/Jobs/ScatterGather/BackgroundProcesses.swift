@@ -44,7 +44,6 @@ struct BackgroundProcesses {
 
     /// - Parameter output: this process's end of the command's standard output; nil once all writers have closed it.
     func inspect(_ processes: [Int32], output: Int32?) -> Finding {
-        guard !processes.isEmpty else { return .dispensable }
         let pipe: String? = output.flatMap { ProcessTree.file(of: getpid(), descriptor: $0) }
         for id in processes {
             guard let what = result(heldBy: id, pipe: pipe) else { continue }
@@ -63,7 +62,8 @@ struct BackgroundProcesses {
         return isBusy ? .busy : .dispensable
     }
 
-    private static func hasWriter(_ pipe: Int32) -> Bool {
+    /// Whether any process still has the other end of the pipe, even one that no search can find.
+    static func hasWriter(_ pipe: Int32) -> Bool {
         var state = pollfd(fd: pipe, events: 0, revents: 0)
         return poll(&state, 1, 0) >= 0 && state.revents & Int16(POLLHUP) == 0
     }

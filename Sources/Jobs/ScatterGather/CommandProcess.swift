@@ -232,7 +232,9 @@ final class CommandProcess {
         }
         // A strict job kills daemons too, because they would carry state over to the next shard.
         let endsDaemons: Bool = shell?.isStrict == true && results != nil
-        guard !endsDaemons || tree(withDaemons: true)?.members().isEmpty == false, endsDaemons || hasBackground else {
+        guard isOutputHeld || !endsDaemons || tree(withDaemons: true)?.members().isEmpty == false,
+            endsDaemons || hasBackground
+        else {
             return finish(status, killsBackground: false)
         }
         let until: MonotonicTime = loop.now + CommandProcess.backgroundGrace
@@ -243,6 +245,10 @@ final class CommandProcess {
             _ = tree(withDaemons: verdict != nil || endsDaemons)?.kill()
             finish(status, killsBackground: killsBackground)
         }
+    }
+
+    private var isOutputHeld: Bool {
+        rules == .checked && child?.output?.descriptor.map(BackgroundProcesses.hasWriter) == true
     }
 
     private var hasBackground: Bool { tree(withDaemons: false)?.members().isEmpty == false }

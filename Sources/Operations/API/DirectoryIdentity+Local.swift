@@ -9,7 +9,7 @@ extension SubmitRequest {
     private static var ownUmask: UInt16? { ProcessStatus()["Umask"].flatMap { UInt16($0, radix: 8) } }
 
     /// Records the identity of the job's shared directory (`here`) on this host, so that nodes can check that they see
-    /// the same one. A manifest may name a directory that only the nodes have; it then gets no identity, and a strict
+    /// the same one. A job may name a directory that only the nodes have; it then gets no identity, and a strict
     /// job gets that from its first node. Also records the submitter's umask.
     /// - Parameter isOfNodes: whether the path names the nodes' directory, which need not be the one that this host has there.
     package mutating func identifyDirectory(on loop: EventLoop, isOfNodes: Bool, onWarning: (String) -> Void) async {

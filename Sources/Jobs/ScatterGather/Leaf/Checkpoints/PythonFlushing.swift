@@ -40,8 +40,9 @@ final class PythonFlushing {
         _own = sys.modules.pop("sitecustomize")
         try:
             import sitecustomize
-        except ImportError:
-            pass
+        except ImportError as error:
+            if getattr(error, "name", None) not in (None, "sitecustomize"):
+                raise
         finally:
             sys.modules.setdefault("sitecustomize", _own)
 
