@@ -8,8 +8,7 @@ import subprocess
 from collections.abc import Iterable
 from pathlib import Path
 
-from .._errors import CoterieError
-from .._errors import log
+from .._errors import CoterieError, log
 
 _DEADLINE_SECONDS = 60
 #: A git hook has these set for its own repository.
