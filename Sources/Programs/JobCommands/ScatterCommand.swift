@@ -55,8 +55,9 @@ package struct ScatterCommand: ParsableCommand {
 
     package func run() throws {
         if let word = strayWords.first {
+            let hint: String = command.leaf == nil ? Self.leafAdvice : "quote a value that has spaces or wildcards"
             throw CoterieError(
-                .badInput, "scatter: unexpected argument \(word.debugDescription)", hint: Self.leafAdvice)
+                .badInput, "scatter: unexpected argument \(word.debugDescription)", hint: hint)
         }
         for warning in try ignoredFlags(in: Invocation.options.rest) { writeWarning(warning) }
         if let to { return try StandingRequests(to: to, self).run() }
