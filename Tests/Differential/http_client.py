@@ -56,6 +56,8 @@ class HTTP(Client):
             self.used |= job.given.keys() & {"workdir"}
             self.request("PUT", "files", self.archive(reference.shipped_paths(job.tree, self.project, self.site.environment)))
         is_plain = job.sharder == "lines" and has_plain_lines(job) and not job.input.compression and job.input.encoding != "utf-16"
+        # A client that cuts the shards itself answers for the cuts.
+        is_plain = is_plain and not job.input.resembles
         if is_plain and self.sometimes(0.25):
             self.send_shards()
         else:
