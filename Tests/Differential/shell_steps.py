@@ -36,6 +36,7 @@ FAILURES = [
     Failure("cat <(sh -c 'exit 9')", 9, suits_lenient_job=False),
     Failure("sh -c 'exit 10' & wait", 10),
     Failure("step() { sh -c 'exit 11'; echo later; }; step", 11),
+    Failure("cd /no/such/folder && ls; echo next", 1),
     Failure("cat /no/such/file; echo next", 1),
     Failure("sh -c 'exit 65'; echo next", 65),
 ]

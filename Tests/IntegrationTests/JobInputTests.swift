@@ -28,7 +28,7 @@ extension Integration {
                     coterie scatter --no-strict --input plain.xz --lines 100000 --leaf true 2>&1 | grep -c 'with xz.*--decompress'
                     head -c -9 plain.xz | coterie scatter --leaf true 2> said || grep -c 'is truncated' said
                     coterie scatter --input plain --input=plain.xz --leaf cat 2> said || grep -c 'more than once' said
-                    echo 1 | coterie scatter --args --retries 1 --retries 2 --leaf 'echo {}; [[ 1 ]] || true' 2> said
+                    echo 1 | coterie scatter --no-strict --args --retries 1 --retries 2 --leaf 'echo {}; [[ 1 ]] || true' 2> said
                     grep -c -e '--retries is given more' -e 'argument is "$1"' -e 'under /bin/sh' said
                     """#, prints: "1\n10000\n10000\n1\n1\n1\n{}\n3\n")
             }

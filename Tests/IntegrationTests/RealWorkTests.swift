@@ -94,7 +94,8 @@ extension Integration {
                 try await check(
                     cluster,
                     #"""
-                    seq 3000 | coterie scatter --stream-leaf --parallel 2 --leaf 'while read -r n; do echo $n $$; done' > out
+                    # A strict job ends an idle program to learn its exit code, and starts it again for later shards.
+                    seq 3000 | coterie scatter --no-strict --stream-leaf --parallel 2 --leaf 'while read -r n; do echo $n $$; done' > out
                     cut -d' ' -f1 out | cmp - <(seq 3000); [ $(cut -d' ' -f2 out | sort -u | wc -l) -le 2 ]
                     seq 300 | coterie scatter --name c --stream-leaf --retries 1 --leaf 'while read -r n; do [ $n != 200 ] || exit 3; echo $n; done' > out 2> said || echo $?
                     seq 300 | grep -vx 200 | cmp - out

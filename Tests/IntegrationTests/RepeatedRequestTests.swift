@@ -155,8 +155,8 @@ extension Integration {
                 let json = try await scatter("json", #"awk -F, 'NR > 1 {print "{\"country\": \"" $2 "\"}"}'"#)
                 #expect(json.lines == ["DE", "FR", "DE", "US"].map { #"{"country": "\#($0)"}"# })
                 let count = "echo total; tail -n +2 | wc -l"
-                let merged = try await scatter("merged", count, "--merge", "wc -l")
-                let unmerged = try await scatter("unmerged", count)
+                let merged = try await scatter("merged", count, "--no-strict", "--merge", "wc -l")
+                let unmerged = try await scatter("unmerged", count, "--no-strict")
                 #expect(merged.stdout == "4\n" && unmerged.stdout == "total\n2\ntotal\n2\n")
                 let caller = try await HTTPCaller(cluster, role: "operator")
                 for (name, outcome) in [("merged", merged), ("unmerged", unmerged)] {

@@ -106,20 +106,21 @@ def test_csv_has_one_header(cluster: coterie.Cluster) -> None:
     assert (job.result(TIMEOUT), [result.text for result in job.results()][1]) == (table, "name,note\ngrace,x\n")
 
 
-def test_a_repeated_header_is_warned_about_or_stated(cluster: coterie.Cluster) -> None:
+def test_a_repeated_header_is_recognised_stated_or_warned_about(cluster: coterie.Cluster) -> None:
     def result(**options: Any) -> str:
         return cluster.submit("echo total,unit; sed 1d", input="a,b\n1,2\n3,4\n5,6\n", csv=True, lines=1, **options).result(TIMEOUT)
 
     with pytest.warns(coterie.JobWarning, match="header"):
-        assert result().count("total") == 3
-    assert result(output_header=1) == "total,unit\n1,2\n3,4\n5,6\n"
+        assert result(strict=False).count("total") == 3
+    assert result() == result(output_header=1) == "total,unit\n1,2\n3,4\n5,6\n"
 
 
 def test_compressed_input_is_decoded_or_warned_about(cluster: coterie.Cluster) -> None:
     data = gzip.compress(b"line\n" * 1000)
     with pytest.warns(coterie.JobWarning, match="compressed with gzip.*decompress=True"):
-        cluster.submit("wc -l", input=data)
-    assert cluster.submit("wc -l", input=data, decompress=True).result(TIMEOUT) == "1000\n"
+        cluster.submit("wc -l", input=data, strict=False)
+    assert cluster.submit("wc -l", input=data).result(TIMEOUT) == "1000\n"
+    assert cluster.submit("wc -l", input=data, decompress=True, strict=False).result(TIMEOUT) == "1000\n"
     assert cluster.submit("cat", input=data, shards=1).result_bytes(TIMEOUT) == data
     assert cluster.submit("wc -l", input=data, csv=True, shards=1).result(TIMEOUT) == "1000\n"
 
