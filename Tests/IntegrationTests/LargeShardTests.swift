@@ -25,7 +25,7 @@ extension Integration {
 
         @Test func aLeafThatCannotReadItsInputGetsItFromTheRootOnceItIsBack() async throws {
             try await withCluster(1) { cluster in
-                let leaf = "until [ -e /tmp/go ]; do sleep 0.05; done; sha256sum"
+                let leaf = "until [ $COTERIE_SHARD = 1 ] || [ -e /tmp/go ]; do sleep 0.05; done; sha256sum"
                 let made = try await cluster.shell(
                     """
                     { echo first; head -c 7000000 /dev/urandom | base64 -w0; echo; } > in

@@ -11,7 +11,7 @@ import Transport
 
 enum JobFilesCopy {
     /// Shipped files within both limits are copied even without `--copy-files`. The limits are low because each leaf
-    /// copies the files once, and checks each entry after each shard.
+    /// copies the files once.
     private static let smallEntries: Int = 1_000
     private static let smallBytes: Int = 16 << 20
 
