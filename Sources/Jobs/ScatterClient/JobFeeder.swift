@@ -61,9 +61,10 @@ public final class JobFeeder {
     ///   the rest is stored. Input that differs is refused with `conflict`.
     /// - Parameter fromRoot: the epoch of the root that feeds the job, and the shard size if the root has chosen it.
     /// - Parameter client: whose names of options the warnings use. A root does not know who has submitted its job.
+    /// - Parameter isChecked: whether the job has ``JobRules/checked``, if the handle has not read its record yet.
     public init(
         _ handle: JobHandle, format: RecordFormat = .lines, files: [Blob] = [], isReplay: Bool = false,
-        fromRoot: ScatterJobCommand.Feed? = nil, client: JobClient = .commandLine
+        fromRoot: ScatterJobCommand.Feed? = nil, client: JobClient = .commandLine, isChecked: Bool? = nil
     ) {
         sendsOnlyFiles = handle.job.chain.input != nil && fromRoot == nil
         (self.handle, self.format, self.files) = (handle, sendsOnlyFiles ? .lines : format, files)
@@ -72,7 +73,7 @@ public final class JobFeeder {
         let shardBytes: UInt64 = fromRoot?.shardBytes ?? 0
         sharder = Sharder(
             shardBytes > 0 ? .bytes(shardBytes) : handle.job.spec.sharder, format: self.format,
-            isChecked: handle.job.rules == .checked)
+            isChecked: isChecked ?? (handle.job.rules == .checked))
         cutter = PieceCutter(handle.job.spec.shardsAreFiles ? .fileShard : .plain)
         checksArguments = handle.job.spec.cache && handle.job.spec.sharder == .arguments
         timer = LoopTimer(loop: handle.loop)

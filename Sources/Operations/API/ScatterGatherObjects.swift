@@ -17,7 +17,8 @@ extension ClusterAPI {
     {
         func warn(_ text: String) { onWarning("ScatterGather \(spec.name): \(text)") }
         var spec: ScatterGatherSpec = spec
-        let aboutRules: String? = spec.hasExplicitStrict ? nil : try await scatterSupport().lenientDefault
+        let support: ScatterSupport = try await scatterSupport()
+        let aboutRules: String? = spec.hasExplicitStrict ? nil : support.lenientDefault
         if aboutRules != nil { spec.strict = false }
         spec.commandWarnings.forEach(warn)
         if spec.input == nil, !spec.takesInputFromJob, Sharder.readsInput(spec.sharder) {
@@ -27,6 +28,7 @@ extension ClusterAPI {
         }
         var request = SubmitRequest(spec, input: .inline)
         (request.template, request.client) = (template, .manifest)
+        request.clusterChecksStrictJobs = support.lenientDefault == nil
         let job: SubmittedJob
         do { job = try await submit(request) } catch {
             guard error.code == .conflict, let state = try await stateOfEqualJob(request) else { throw error }

@@ -47,6 +47,8 @@ package struct SubmitRequest {
     package var client: JobClient = .commandLine
     /// See ``ScatterSupport/slots``. Needed with ``leavesSharderOpen``.
     var clusterSlots: Int = 0
+    /// Whether a strict job gets ``JobRules/checked``. The input is cut before the new job's record is read.
+    var clusterChecksStrictJobs: Bool = false
 
     package init(_ spec: ScatterGatherSpec, input: Input) { (self.spec, self.input) = (spec, input) }
 
@@ -141,6 +143,7 @@ extension ClusterAPI {
     ) async throws -> SubmitRequest {
         var request = SubmitRequest(spec, input: .inline)
         request.clusterSlots = support.slots
+        request.clusterChecksStrictJobs = support.lenientDefault == nil
         if let file { request.template = try await leafTemplate(file, onWarning: onWarning) }
         request.template?.constrain(&request.spec)
         let limits: ResourceAmounts = request.spec.resources
@@ -256,7 +259,7 @@ extension ClusterAPI {
         // Inline input is always cut at the same positions, so that a later `apply` can compare it.
         let feeder = JobFeeder(
             handle, format: format, files: files, isReplay: isReplay || request.spec.input != nil,
-            client: request.client)
+            client: request.client, isChecked: request.spec.strict && request.clusterChecksStrictJobs)
         defer { isRefusedAtStart = feeder.isRefusedAtStart }
         feeder.rows = request.spec.shardsAreFiles ? RowList() : nil
         if request.spec.cache {
