@@ -89,7 +89,7 @@ def test_only_complete_reads_of_own_unnamed_jobs_are_acknowledged(cluster: coter
 
 def test_warnings_about_the_input_are_shown(cluster: coterie.Cluster) -> None:
     with pytest.warns(coterie.JobWarning, match="UTF-16") as caught:
-        cluster.submit("cat", input="a\nb\n".encode("utf-16"), lines=1)
+        cluster.submit("cat", input="a\nb\n".encode("utf-16"), lines=1, strict=False)
     assert caught[0].filename == __file__
 
 
@@ -118,9 +118,9 @@ def test_a_repeated_header_is_recognised_stated_or_warned_about(cluster: coterie
 def test_compressed_input_is_decoded_or_warned_about(cluster: coterie.Cluster) -> None:
     data = gzip.compress(b"line\n" * 1000)
     with pytest.warns(coterie.JobWarning, match="compressed with gzip.*decompress=True"):
-        cluster.submit("wc -l", input=data, strict=False)
-    assert cluster.submit("wc -l", input=data).result(TIMEOUT) == "1000\n"
-    assert cluster.submit("wc -l", input=data, decompress=True, strict=False).result(TIMEOUT) == "1000\n"
+        cluster.submit("wc -l", input=data)
+    assert cluster.submit("wc -l", input=data, lines=600).result(TIMEOUT) == "600\n400\n"
+    assert cluster.submit("wc -l", input=data, decompress=True).result(TIMEOUT) == "1000\n"
     assert cluster.submit("cat", input=data, shards=1).result_bytes(TIMEOUT) == data
     assert cluster.submit("wc -l", input=data, csv=True, shards=1).result(TIMEOUT) == "1000\n"
 
