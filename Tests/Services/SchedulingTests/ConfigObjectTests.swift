@@ -143,7 +143,7 @@ import Wire
     }
 
     @Test func snapshotsHaveTheObjectsAndOnlyThenNeedTheNewVersion() throws {
-        var world = Fixture()
+        var world = Fixture(level: FeatureLevel.strictByDefault - 1)
         world.create("single")
         #expect(Fixture.encoded(world.machine).first == 2)
         world.apply(.applyConfig(object(settings, ["a": "1", "b": "\u{0}"]), seconds: 5))

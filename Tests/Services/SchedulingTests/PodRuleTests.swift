@@ -280,7 +280,7 @@ import Wire
 
     /// Snapshots of builds that did not remember removed nodes.
     @Test func aSnapshotOfVersionOneIsRead() throws {
-        var world = Fixture()
+        var world = Fixture(level: FeatureLevel.strictByDefault - 1)
         world.create("a")
         var bytes = Fixture.encoded(world.machine)
         #expect(bytes[0] == 2 && bytes.last == 0)

@@ -185,7 +185,7 @@ import Wire
     }
 
     @Test func snapshotsHaveTheClaimsAndOnlyThenNeedTheNewVersion() throws {
-        var world = Fixture()
+        var world = Fixture(level: FeatureLevel.strictByDefault - 1)
         world.create("single")
         #expect(Fixture.encoded(world.machine).first == 2)
         world.apply(.createPods([spec("a", uses: VolumeClaimUse(name: "data", template: terms))], owner: nil))
