@@ -215,3 +215,4 @@ def test_a_stored_work_queue_keeps_its_rules_until_it_is_changed(new_cluster, pr
         assert is_strict()
         replace("rollout", "undo", "workqueue/work")
         assert not is_strict()
+        assert client.run("exec", "work-0", "--", "printenv", "COTERIE_LENIENT") == "1\n"
