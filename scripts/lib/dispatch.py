@@ -22,6 +22,7 @@ COMMANDS = {
         "queues": ("bench.queues", "queues beside NATS JetStream, and workers beside xargs"),
         "jobs": ("bench.jobs", "scatter jobs beside xargs, GNU parallel and Ray"),
         "shards": ("bench.shards", "what a short shard costs, also with many shipped or set-up files"),
+        "answers": ("bench.answers", "what the check of answers costs standing services, stream workers and stream leaves"),
         "engine": ("bench.engine", "the time of jobs on large hosts, on slow links and beside other users"),
         "chains": ("bench.chains", "what chains, reruns, kept jobs and edited projects cost"),
         "latency": ("bench.latency", "small jobs, chains, Python calls and queue cycles with 1 ms links and 5 ms syncs"),
