@@ -20,6 +20,7 @@ let ground = inFolder(
         .target(name: "Model", dependencies: ["CPure"]),
         .target(name: "Wire", dependencies: ["CPlatform", "CPure", "Model"]),
         .target(name: "Security", dependencies: ["COpenSSL", "Model", "Wire"]),
+        .target(name: "ShellLines", dependencies: ["Model"]),
         .target(name: "EventLoop", dependencies: ["CPlatform", "CUV", "Model"]),
         .target(name: "Transport", dependencies: ["Model", "Wire", "Security", "EventLoop"]),
         .target(name: "Content", dependencies: ["Model", "Security", "EventLoop", "Transport"]),
@@ -91,7 +92,8 @@ let patterns = inFolder(
         .target(
             name: "PatternKit",
             dependencies: [
-                "Model", "Wire", "Security", "EventLoop", "Transport", "Leases", "Queues", "Protocol", "Client",
+                "CPlatform", "Model", "Wire", "Security", "ShellLines", "EventLoop", "Transport", "Leases", "Queues",
+                "Protocol", "Client",
             ]),
         .target(
             name: "CentralLogs",
@@ -126,7 +128,7 @@ let jobs = inFolder(
         .target(
             name: "JobFiles",
             dependencies: ["CCompression", "Model", "Wire", "Security", "EventLoop", "Transport", "ScatterCore"]),
-        .target(name: "ScatterCore", dependencies: ["CPure", "Model", "Wire", "ScatterJobs"]),
+        .target(name: "ScatterCore", dependencies: ["CPure", "Model", "Wire", "ShellLines", "ScatterJobs"]),
         .target(
             name: "ScatterClient",
             dependencies: [
@@ -357,7 +359,7 @@ let tests = [
         "Tests/Jobs",
         [
             .testTarget(name: "JobFilesTests", dependencies: ["Model", "Wire", "ScatterCore", "JobFiles"]),
-            .testTarget(name: "ScatterCoreTests", dependencies: ["Model", "Wire", "ScatterCore", "ScatterJobs"]),
+            .testTarget(name: "ScatterCoreTests", dependencies: ["Model", "Wire", "ShellLines", "ScatterCore", "ScatterJobs"]),
         ]),
     inFolder(
         "Tests/Programs",

@@ -45,6 +45,8 @@ public final class ChildProcess: LoopHandleOwner {
     public struct Options: Sendable {
         /// A path, or a name to look up in PATH.
         public var program: String
+        /// The name that the program sees as its own. Nil means ``program``.
+        public var name: String?
         /// The arguments, without the program's name.
         public var arguments: [String]
         /// Variables as `NAME=value`. Nil means the environment of this process.
@@ -178,7 +180,7 @@ public final class ChildProcess: LoopHandleOwner {
                 return body(base)
             }
         }
-        return withStrings([options.program] + options.arguments) { arguments in
+        return withStrings([options.name ?? options.program] + options.arguments) { arguments in
             withStrings(options.environment ?? ChildProcess.currentEnvironment) { environment in
                 options.program.withCString { program in
                     descriptors.withUnsafeBufferPointer { buffer in

@@ -15,6 +15,8 @@ extension ContainerSpec {
     /// The environment variable that is set in a pod from before ``FeatureLevel/strictByDefault``. It makes `--no-strict`
     /// the default of Coterie's commands and clients there.
     public static let lenientVariable: String = "COTERIE_LENIENT"
+    /// `bash` or `sh`: the shell of a strict job that runs on the hosts' own files, where the nodes might choose differently.
+    public static let shellVariable: String = "COTERIE_SHELL"
     /// The environment variable that tells a root or leaf the niceness of its commands.
     public static let nicenessVariable: String = "COTERIE_COMMAND_NICENESS"
     /// The same for their soft resource limits, in a plain job.

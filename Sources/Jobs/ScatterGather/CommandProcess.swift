@@ -21,6 +21,8 @@ final class CommandProcess {
         var output: ResultBuffer
         /// An archive of `$COTERIE_OUT`, once it is collected.
         var files: ResultBuffer?
+        /// Whether `status` is the line's own, and not that of an earlier command. Only then may `--ok-exit` excuse it.
+        var isOwn: Bool = true
         /// Why the command must not count as a success, even if its exit code is excused.
         var lostResult: String?
 
@@ -55,7 +57,7 @@ final class CommandProcess {
     /// See ``FailureAdvice/returnedPaths``.
     var returnedPaths: [String]?
     /// They decide what becomes of the processes that the command leaves running.
-    var rules: ScatterJobs.JobRules = .lenient
+    private var rules: JobChecks { shell?.rules ?? .lenient }
     private var lostResult: String?
     private(set) var end: End?
     private var child: ChildProcess?
@@ -79,13 +81,18 @@ final class CommandProcess {
     private let results: String?
     private let directory: String
     private let shell: Shell?
+    private let line: CheckedLine?
+    private var run: CheckedLine.Run?
 
-    /// - Parameter shell: the shell that produced the command line `words`, if any.
+    /// - Parameters:
+    ///   - shell: the shell that produced the command line `words`, if any.
+    ///   - line: runs in place of `words`, with `argument`.
     init(
-        loop: EventLoop, _ words: [String], of shell: Shell? = nil, in directory: String, variables: [String: String],
+        loop: EventLoop, _ words: [String], of shell: Shell? = nil, line: CheckedLine? = nil,
+        argument: CheckedLine.Argument? = nil, in directory: String, variables: [String: String],
         input: ChildProcess.Stream, scratch: String
     ) throws(CoterieError) {
-        self.shell = shell
+        (self.shell, self.line) = (shell, line)
         (self.loop, self.scratch, began) = (loop, scratch, loop.now)
         output = ResultBuffer(directory: scratch)
         (timer, disk) = (LoopTimer(loop: loop), FreeSpaceWatch(scratch, loop: loop))
@@ -97,11 +104,8 @@ final class CommandProcess {
         var options = CommandProcess.options(words, in: directory, variables: variables, scratch: scratch)
         options.input = input
         options.output = .pipe
-        do throws(UVError) {
-            child = try ChildProcess(loop: loop, options: options) { [self] status in exited(status) }
-        } catch {
-            throw CoterieError(.failed, "cannot run \(options.program): \(error)")
-        }
+        run = try CheckedLine.start(line, loop: loop, options: options, argument: argument) { [self] in exited($0) }
+        child = run?.child
         errors = CommandErrors(loop: loop, stream: child?.error, keeping: AttemptFacts.errorLimit)
         if let child {
             disk.start(command: child.pid) { [weak self] in self?.kill() }
@@ -266,11 +270,22 @@ final class CommandProcess {
     private func finish(_ status: ChildProcess.ExitStatus, killsBackground: Bool) {
         child?.killGroup(SIGKILL)
         timer.close()
+        var checked: CheckedLine.End =
+            (verdict == nil ? run?.end(after: status) : nil) ?? CheckedLine.End(status: status)
+        var status: ChildProcess.ExitStatus = checked.status
         // Keep the pipes open after a successful setup. It may have started daemons that serve the leaf's shards, and a
         // closed pipe would kill them when they print.
         let leavesDaemons: Bool = results == nil && status == .exited(0) && verdict == nil
         var standardError: [UInt8] = errors?.finish(logsMore: leavesDaemons) ?? []
         errors = nil
+        // The checks do not reach into a script that the line starts, but its shell's message does reach us.
+        if status == .exited(0), verdict == nil, line?.mayTolerateFailures == false,
+            ResultDoubt(standardError: standardError) == .missingProgram
+        {
+            let notice: String = "a script went on after it did not find a program; if that is harmless, add || true"
+            checked = CheckedLine.End(status: .exited(127), isOwn: false, notice: notice)
+            status = checked.status
+        }
         var notices: [String] = []
         if status != .exited(0) {
             notices = FailureAdvice(directory: directory, results: results, returnedPaths: returnedPaths).lines(
@@ -279,6 +294,7 @@ final class CommandProcess {
         if let advice = FailureAdvice.missingFunction(in: standardError) { notices.append(advice) }
         if let advice = FailureAdvice.hiddenFile(in: standardError) { notices.append(advice) }
         if status != .exited(0), let stage = shell?.failedStage(status) { notices.append(stage) }
+        if let notice = checked.notice { notices.append(notice) }
         if verdict == nil, status == .exited(0), let lostResult { verdict = .impossible(lostResult) }
         if killsBackground, shell?.isStrict == true, status == .exited(0) {
             verdict = .impossible(AttemptFacts.killedProcessesNotice)
@@ -312,10 +328,11 @@ final class CommandProcess {
         (facts.milliseconds, facts.peakMemory) = (
             Int((loop.now - began).milliseconds), peak.finish(reported: child?.peakMemory ?? 0)
         )
-        let end = End(
+        var end = End(
             status: status, outcome: verdict ?? AttemptOutcome(status), facts: facts,
             timing: AttemptTiming(startedAt: startedAt, cpuMilliseconds: child?.cpuMilliseconds),
             standardError: standardError, output: output, lostResult: lostResult)
+        end.isOwn = checked.isOwn && shell?.notes?.hasFailedBeforeLastStage != true
         self.end = end
         let report = onEnd
         onEnd = nil

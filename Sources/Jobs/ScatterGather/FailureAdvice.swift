@@ -55,7 +55,7 @@ struct FailureAdvice {
         let said = String(decoding: standardError, as: UTF8.self)
         return PlainContainer.shellFunctions.first { name in
             ["not found", "command not found"].contains { said.contains(": \(name): \($0)") }
-        }.map { "\($0) is a function of your login's bash, which /bin/sh drops; add --strict or --shell bash" }
+        }.map { "\($0) is a function of your login's bash, which /bin/sh drops; add --shell bash" }
     }
 
     /// This too concerns a command that has succeeded, since a pipeline hides the failure of its first stage.

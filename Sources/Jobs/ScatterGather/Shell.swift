@@ -3,37 +3,47 @@ import Client
 import EventLoop
 import Glibc
 import Model
+import PatternKit
+import ScatterJobs
 
 struct Shell {
-    /// A shell script for an argument that is not UTF-8. It runs the command line in `$0` and `$@`, with the content of
-    /// standard input as the last argument.
-    private static let rawArgument = #"a=$(cat; echo .); exec "$0" "$@" "${a%.}" </dev/null"#
     private static let strictOptions: [String] = ["-euo", "pipefail"]
 
-    /// The shell's name or path; nil for `/bin/sh`.
+    /// The shell's name or path; nil for the default.
     private let choice: String?
     private let searchPath: String?
-    let isStrict: Bool
+    private let excusesCodes: Bool
+    let rules: JobChecks
+    var isStrict: Bool { rules != .lenient }
+    /// Only for ``JobRules/pipefail``.
     let notes: ShellNotes?
 
-    /// - Parameter notesIn: with `strict`, the directory for the shell's ``ShellNotes``. No command may use it.
-    init(of spec: ScatterGatherSpec, notesIn directory: String? = nil) {
-        choice = spec.shell ?? (spec.strict ? "bash" : nil)
+    /// - Parameter notesIn: the directory for the shell's ``ShellNotes``. No command may use it.
+    init(of spec: ScatterGatherSpec, rules: JobChecks, notesIn directory: String? = nil) {
+        choice = spec.shell ?? (rules == .pipefail ? "bash" : nil)
         searchPath = spec.environment["PATH"]
-        isStrict = spec.strict
-        notes = spec.strict ? directory.map(ShellNotes.init) : nil
+        excusesCodes = spec.okExit.contains { $0 != 0 }
+        self.rules = rules
+        notes = rules == .pipefail ? directory.map(ShellNotes.init) : nil
     }
 
-    /// The program and its arguments.
+    /// The command as a line for the checked shell. Nil for a job with other rules, whose command has only its words.
+    func line(for command: String) throws(CoterieError) -> CheckedLine? {
+        guard rules == .checked else { return nil }
+        return CheckedLine(
+            command, shell: choice == nil ? nil : try program(), excusesCodes: excusesCodes,
+            settingVariables: "--env NAME=VALUE")
+    }
+
+    /// The program and its arguments, without the checks.
     /// - Parameter argument: becomes `$1`.
-    func words(for command: String, argument: String? = nil) throws(CoterieError) -> [String] {
-        [try program()] + (isStrict ? Shell.strictOptions : []) + ["-c", command]
-            + (argument.map { [choice ?? "sh", $0] } ?? [])
-    }
-
-    /// Like ``words(for:argument:)``, for a command whose `$1` is passed on standard input.
-    func wordsReadingArgument(for command: String) throws(CoterieError) -> [String] {
-        ["/bin/sh", "-c", Shell.rawArgument] + (try words(for: command, argument: "").dropLast())
+    func words(for command: String, argument: CheckedLine.Argument? = nil) throws(CoterieError) -> [String] {
+        let words: [String] = [try program()] + (rules == .pipefail ? Shell.strictOptions : []) + ["-c", command]
+        return switch argument {
+        case nil: words
+        case .text(let text): words + [choice ?? "sh", text]
+        case .standardInput: ["/bin/sh", "-c", CheckedLine.rawArgument] + words + [choice ?? "sh"]
+        }
     }
 
     /// Call it before each command. Returns the variables that the command needs.
@@ -42,12 +52,13 @@ struct Shell {
         return notes.prepare(variables)
     }
 
-    /// With `strict`, a message that names the pipeline stage whose failure ended the last command; otherwise nil.
+    /// Under ``JobRules/pipefail``, a message that names the pipeline stage whose failure ended the last command; otherwise nil.
     func failedStage(_ status: ChildProcess.ExitStatus) -> String? { notes?.failedStage(exitCode: status.shellCode) }
 
-    /// With `strict`, throws unless the shell exists and accepts `-euo pipefail`.
+    /// Under ``JobRules/pipefail``, throws unless the shell exists and accepts `-euo pipefail`.
     func check(in directory: String, scratch: String, on loop: EventLoop) async throws(CoterieError) {
-        guard isStrict, case let words = try words(for: "exit 0"), words[0].pathComponents().last != "bash" else {
+        guard rules == .pipefail, case let words = try words(for: "exit 0"), words[0].pathComponents().last != "bash"
+        else {
             return
         }
         let trial: CommandProcess = try CommandProcess(
@@ -72,7 +83,7 @@ struct Shell {
         let candidates: [String] = isPath ? [choice] : path.split(separator: ":").map { "\($0)/\(choice)" }
         guard let found = candidates.first(where: { access($0, X_OK) == 0 }) else {
             let remedy: String =
-                isStrict && choice == "bash"
+                rules == .pipefail && choice == "bash"
                 ? "--strict needs it in the leaves' PATH, or a --shell that takes -euo pipefail"
                 : "give --shell a program that the image has, without options"
             throw CoterieError(.failed, "there is no shell \(choice.debugDescription); \(remedy)")

@@ -1,6 +1,5 @@
-// Files that the shell of a job with `--strict` writes for Coterie: the exit codes of a failed pipeline.
-// A trap records the exit codes. It is installed by a script (the
-// *prologue*) that bash reads through `BASH_ENV`, so the user's command keeps its text and its line numbers.
+// The exit codes of a failed pipeline, for a stored job with ``JobRules/pipefail``. A trap records them. It is installed by a
+// script (the *prologue*) that bash reads through `BASH_ENV`, so the user's command keeps its text and its line numbers.
 import EventLoop
 import Glibc
 import Model

@@ -172,6 +172,7 @@ extension ClusterAPI {
         let id = request.spec.name
         var definition = ScatterJob(id: id, spec: request.spec)
         if let why = ScatterPods.violation(id: id) ?? definition.spec.violation { throw CoterieError(.badInput, why) }
+        try definition.spec.checkCommands()
         (definition.rootPod, definition.leafPod) = Expansion.jobPods(
             request.spec, template: request.template, directory: request.directoryIdentity, umask: request.umask)
         definition.client = caller
@@ -294,6 +295,11 @@ extension ClusterAPI {
         async throws(CoterieError) -> Bool
     {
         if let why = request.changes.violation { throw CoterieError(.badInput, why) }
+        if handle.job.rules == .checked {
+            var changed: ScatterGatherSpec = handle.job.spec
+            (changed.leaf, changed.merge, changed.setup) = (request.leaf ?? "", request.merge, nil)
+            try changed.checkCommands()
+        }
         var retry = ScatterJobCommand.Retry()
         (retry.changes, retry.keepsCheckpoints) = (request.changes, request.keepsCheckpoints)
         if request.changes.cpuMilli != nil || request.changes.memoryBytes != nil {

@@ -226,7 +226,9 @@ final class FileConverter: AdapterEngine {
                 end(run, error: nil)
             case .command(let command):
                 run.child = try ChildCommand(
-                    loop: loop, words: ["/bin/sh", "-c", command], environment: ["COTERIE_INPUT": input.path],
+                    loop: loop, words: commandWords([command]),
+                    line: CheckedLine(command: [command], isStrict: options.isStrict),
+                    environment: ["COTERIE_INPUT": input.path],
                     input: .descriptor(source), output: .descriptor(run.target)
                 ) { [weak self] code in self?.exited(input.name, code) }
                 running[input.name] = run

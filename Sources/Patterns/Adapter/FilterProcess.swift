@@ -37,7 +37,10 @@ final class FilterProcess {
 
     init(loop: EventLoop, command: String, isStrict: Bool, grace: TimeSpan) throws(CoterieError) {
         var onExit: ((Int32) -> Void)?
-        child = try ChildCommand(loop: loop, words: ["/bin/sh", "-c", command], input: .pipe, output: .pipe) {
+        child = try ChildCommand(
+            loop: loop, words: commandWords([command]), line: CheckedLine(command: [command], isStrict: isStrict),
+            input: .pipe, output: .pipe
+        ) {
             onExit?($0)
         }
         timer = LoopTimer(loop: loop)
@@ -145,7 +148,7 @@ final class FilterProcess {
 
     private func exited(_ code: Int32) {
         child.output?.readRemaining { collect($0) }
-        guard code == 0 || (code == 1 && isGrep && isInputClosed && !hasPrinted) else {
+        guard code == 0 || (code == 1 && isGrep && child.end?.isOwn == true && isInputClosed && !hasPrinted) else {
             return end(.failed(why: "ended with \(code)", quit: false))
         }
         if let last = answer.last, last != 10 {

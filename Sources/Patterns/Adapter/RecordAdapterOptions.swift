@@ -1,5 +1,6 @@
 // The options of `coterie adapter`.
 import Model
+import PatternKit
 
 /// The format of the input.
 public enum RecordSource: Hashable, Sendable {
@@ -128,10 +129,10 @@ public struct RecordAdapterOptions: Sendable {
     public enum Work: Hashable, Sendable {
         /// `--from` and `--to`.
         case records(from: RecordSource, to: RecordForm)
-        /// `--filter`: a `/bin/sh -c` command for each output reads each record as a line, and answers it with any
+        /// `--filter`: a shell command for each output reads each record as a line, and answers it with any
         /// number of lines. Empty lines are dropped.
         case filter(command: String)
-        /// `--convert`: a `/bin/sh -c` command runs once for each whole file, from stdin to stdout.
+        /// `--convert`: a shell command runs once for each whole file, from stdin to stdout.
         case convert(command: String)
     }
 
@@ -185,6 +186,11 @@ public struct RecordAdapterOptions: Sendable {
 
     /// Throws if options contradict each other or would have no effect.
     public func check() throws(CoterieError) {
+        switch work {
+        case .filter(let command), .convert(let command):
+            try CheckedLine.refuseEscapes(in: [command], isStrict: isStrict)
+        default: break
+        }
         guard !requiresFields || (isReport && !wantedFields.isEmpty) else {
             throw CoterieError(.badInput, "--require-fields needs --report, and --field, --label or a template")
         }

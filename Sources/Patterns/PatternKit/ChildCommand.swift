@@ -9,15 +9,19 @@ package final class ChildCommand {
     private let began: ContinuousClock.Instant = .now
     private var onExit: ((Int32) -> Void)?
     package let processID: Int32
+    /// Once a checked line has ended: what its checks have found.
+    package private(set) var end: CheckedLine.End?
 
     /// - Parameters:
+    ///   - line: runs in place of `words`. Its notice is printed if standard error is inherited, and otherwise left in
+    ///     ``end``.
     ///   - environment: variables that the command gets in addition to those of this process.
     ///   - without: names of variables that the command does not get.
     ///   - onExit: gets the exit code as a shell reports it (128 + signal). Called once, on the loop, never from within
     ///     this initializer.
     package init(
-        loop: EventLoop, words: [String], environment: [String: String] = [:], without: Set<String> = [],
-        directory: String? = nil,
+        loop: EventLoop, words: [String], line: CheckedLine? = nil, environment: [String: String] = [:],
+        without: Set<String> = [], directory: String? = nil,
         input: ChildProcess.Stream = .null, output: ChildProcess.Stream = .inherit,
         error: ChildProcess.Stream = .inherit, diesWithParent: Bool = true,
         onExit: @escaping (Int32) -> Void
@@ -30,17 +34,15 @@ package final class ChildCommand {
         options.parentDeathSignal = diesWithParent ? SIGKILL : 0
         self.onExit = onExit
         var report: ((ChildProcess.ExitStatus) -> Void)?
-        do throws(UVError) {
-            let child = try ChildProcess(loop: loop, options: options) { report?($0) }
-            self.child = child
-            processID = child.pid
-        } catch {
-            throw CoterieError(.failed, "cannot run \(options.program): \(error)")
-        }
+        let run: CheckedLine.Run = try CheckedLine.start(line, loop: loop, options: options) { report?($0) }
+        (child, processID) = (run.child, run.child.pid)
         report = { [self] status in
+            let end: CheckedLine.End = run.end(after: status)
+            self.end = end
+            if case .inherit = error, self.onExit != nil { _ = writeAll(2, end.noticeLine) }
             let then = self.onExit
             self.onExit = nil
-            then?(status.shellCode)
+            then?(end.status.shellCode)
         }
         // Ignore a broken pipe: `onExit` reports the end of the command.
         self.input?.onClose = { _ in }

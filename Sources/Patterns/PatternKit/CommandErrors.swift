@@ -67,8 +67,12 @@ package final class CommandErrors {
     /// Call this when the command has ended. Returns the last bytes of its standard error. A background process of the
     /// command may still hold the pipe open, and is not waited for. With `logsMore`, that process's later output still
     /// goes to the log.
-    package func finish(logsMore: Bool = false) -> [UInt8] {
+    /// - Parameter end: its notice becomes the last line.
+    package func finish(logsMore: Bool = false, after end: CheckedLine.End? = nil) -> [UInt8] {
         stream?.readRemaining { take($0) }
+        if let line = end?.noticeLine, !line.isEmpty {
+            ((tail.bytes.last ?? 10 == 10 ? [] : [10]) + line).withUnsafeBytes { take($0) }
+        }
         if logsMore { stream?.onBytes = { self.take($0) } } else { stream?.close() }
         return tail.bytes
     }

@@ -28,6 +28,8 @@ package final class StreamProcess {
         package var unanswered: [UInt64]
         /// Set if the child broke the protocol. It was killed for that, and its earlier answers may be misaligned.
         package var fault: CoterieError?
+        /// See ``CheckedLine/End/isOwn``.
+        package var isOwn: Bool = true
     }
 
     /// Receives a request's id and its answer. An answer in lines includes its newlines; a frame comes without its
@@ -47,6 +49,7 @@ package final class StreamProcess {
     package var onExit: ((Exit) -> Void)?
 
     private let loop: EventLoop
+    private let run: CheckedLine.Run
     private let child: ChildProcess
     let framing: Framing
     private let sizeLimit: Int
@@ -79,20 +82,20 @@ package final class StreamProcess {
 
     /// - Parameters:
     ///   - options: standard input and output become pipes, and the child leads a process group, which ends with it.
+    ///   - line: runs in place of the options' program. Its notice goes to ``onStandardError``.
     ///   - sizeLimit: the maximum size in bytes of an answer. With ``Framing/frames``, it also limits a request.
     ///   - timeout: how long a stall lasts before it is reported.
     package init(
-        loop: EventLoop, options: ChildProcess.Options, framing: Framing, sizeLimit: Int = 64 << 20,
-        timeout: TimeSpan = .seconds(3)
+        loop: EventLoop, options: ChildProcess.Options, line: CheckedLine? = nil, framing: Framing,
+        sizeLimit: Int = 64 << 20, timeout: TimeSpan = .seconds(3)
     ) throws(CoterieError) {
         var options = options
         options.input = .pipe
         options.output = .pipe
         options.newProcessGroup = !options.newSession
         var report: ((ChildProcess.ExitStatus) -> Void)?
-        do throws(UVError) { child = try ChildProcess(loop: loop, options: options) { report?($0) } } catch {
-            throw CoterieError(.failed, "cannot run \(options.program): \(error)")
-        }
+        run = try CheckedLine.start(line, loop: loop, options: options) { report?($0) }
+        child = run.child
         self.loop = loop
         self.framing = framing
         self.sizeLimit = min(sizeLimit, Int(UInt32.max))
@@ -271,6 +274,8 @@ package final class StreamProcess {
     }
 
     private func ended(_ status: ChildProcess.ExitStatus) {
+        let end: CheckedLine.End = isKilled ? CheckedLine.End(status: status) : run.end(after: status)
+        let status: ChildProcess.ExitStatus = end.status
         _ = tree.kill()
         watchdog.close()
         child.output?.readRemaining { received($0) }
@@ -279,6 +284,7 @@ package final class StreamProcess {
             newline.withUnsafeBytes { received($0) }
         }
         child.error?.readRemaining { onStandardError?(Array($0)) }
+        if end.notice != nil { onStandardError?(end.noticeLine) }
         for stream in [child.input, child.output, child.error] { stream?.close() }
         isInputClosed = true
         let report: ((Exit) -> Void)? = onExit
@@ -288,7 +294,8 @@ package final class StreamProcess {
         onDrain = nil
         onExit = nil
         onOutput = nil
-        report?(Exit(status: status, unanswered: undelivered + (tagged?.abandon() ?? answers.abandon()), fault: fault))
+        let unanswered: [UInt64] = undelivered + (tagged?.abandon() ?? answers.abandon())
+        report?(Exit(status: status, unanswered: unanswered, fault: fault, isOwn: end.isOwn))
     }
 
     // MARK: - Stalls

@@ -15,15 +15,19 @@ final class StandingMerge {
 
     /// Calls `done` once, possibly at once, with the result and the end of the standard error.
     static func run(
-        _ command: String, isStrict: Bool, input: [UInt8], variables: [String: String], in directory: String?,
+        _ command: String, line: CheckedLine?, input: [UInt8], variables: [String: String], in directory: String?,
         loop: EventLoop, done: @escaping (Result<[UInt8], CoterieError>, [UInt8]) -> Void
     ) {
         let merge = StandingMerge(loop: loop)
         do {
             merge.child = try ChildCommand(
-                loop: loop, words: commandWords([command]), environment: variables, directory: directory, input: .pipe,
+                loop: loop, words: commandWords([command]), line: line, environment: variables, directory: directory,
+                input: .pipe,
                 output: .pipe, error: .pipe
-            ) { done(merge.ended($0), merge.errors.take()?.finish() ?? []) }
+            ) { code in
+                let end: CheckedLine.End? = merge.child?.end
+                done(merge.ended(code), merge.errors.take()?.finish(after: end) ?? [])
+            }
         } catch { return done(.failure(error), []) }
         merge.errors = CommandErrors(loop: loop, stream: merge.child?.error)
         merge.child?.output?.onBytes = { [weak merge] in merge?.take($0) }

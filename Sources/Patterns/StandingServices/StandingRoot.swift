@@ -56,6 +56,9 @@ public final class StandingRoot: SuppliedContainer, ProgressSource {
 
     private let loop: EventLoop
     private let options: StandingRootOptions
+    private lazy var mergeLine: CheckedLine? = options.merge.flatMap {
+        CheckedLine(command: [$0], isStrict: options.isStrict)
+    }
     private let report: Report
     private var account: FlowAccount = FlowAccount("answers", unit: "requests")
     private var failures = FailureStreak()
@@ -286,7 +289,7 @@ public final class StandingRoot: SuppliedContainer, ProgressSource {
             variables["COTERIE_REQUEST"] = String(validating: entry.body, as: UTF8.self)
         }
         StandingMerge.run(
-            command, isStrict: options.isStrict, input: tally.joined, variables: variables, in: directory, loop: loop
+            command, line: mergeLine, input: tally.joined, variables: variables, in: directory, loop: loop
         ) { [self] result, errors in
             switch result {
             case .success(let output): answer(output)

@@ -168,11 +168,13 @@ final class StandingShard {
 
     private func runSetup(_ command: String) throws(CoterieError) {
         setup = try ChildCommand(
-            loop: loop, words: commandWords([command]), environment: variables, directory: directory, error: .pipe
+            loop: loop, words: commandWords([command]),
+            line: CheckedLine(command: [command], isStrict: options.isStrict),
+            environment: variables, directory: directory, error: .pipe
         ) { [weak self] code in
             guard let self else { return }
+            setupErrors.take()?.finish(after: setup?.end).withUnsafeBytes { errors.append($0) }
             (setup, isSetUp) = (nil, code == 0)
-            setupErrors.take()?.finish().withUnsafeBytes { errors.append($0) }
             if isSetUp { return start() }
             let reason: String = "the setup ended with exit code \(code)"
             noteFailure(reason, onRequest: false)
@@ -186,7 +188,8 @@ final class StandingShard {
             words: commandWords([options.command]), environment: variables, without: [], directory: directory)
         (child.error, child.parentDeathSignal) = (.pipe, SIGKILL)
         let process = try StreamProcess(
-            loop: loop, options: child, framing: options.usesFrames ? .frames : options.usesTags ? .tagged : .lines,
+            loop: loop, options: child, line: CheckedLine(command: [options.command], isStrict: options.isStrict),
+            framing: options.usesFrames ? .frames : options.usesTags ? .tagged : .lines,
             sizeLimit: StandingLimits.shardAnswerBytes)
         let requests: SingleRequests = SingleRequests(process, loop: loop)
         (self.process, self.requests) = (process, requests)

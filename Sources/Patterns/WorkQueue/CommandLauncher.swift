@@ -8,6 +8,7 @@ import Queues
 final class CommandLauncher: JobLauncher {
     private let loop: EventLoop
     private let options: WorkerOptions
+    private let line: CheckedLine?
     private let mark: String
     private let report: Report
     private var hasWarned = false
@@ -16,6 +17,7 @@ final class CommandLauncher: JobLauncher {
     init(loop: EventLoop, options: WorkerOptions, mark: String, report: @escaping Report) {
         self.loop = loop
         self.options = options
+        line = CheckedLine(command: options.command, isStrict: options.isStrict)
         self.mark = mark
         self.report = report
     }
@@ -48,7 +50,7 @@ final class CommandLauncher: JobLauncher {
             let item = try writeItem(path, job.body)
             defer { Glibc.close(item) }
             process.child = try ChildCommand(
-                loop: loop, words: commandWords(options.command),
+                loop: loop, words: commandWords(options.command), line: line,
                 environment: [
                     "WORK_ITEM_FILE": path, "WORK_RESULT_FILE": process.scratch.path + "/" + CommandLauncher.resultName,
                     "COTERIE_TUBE": job.tube, "COTERIE_ITEM": "\(job.id)", "COTERIE_NODE": options.node,
@@ -74,7 +76,7 @@ final class CommandLauncher: JobLauncher {
     private func exit(of process: Process, job: UInt64, code: Int32) -> JobExit {
         // Processes that the command left in its session must not continue without a lease.
         process.child?.kill()
-        var exit = JobExit(code: code, standardError: process.errors?.finish() ?? [])
+        var exit = JobExit(code: code, standardError: process.errors?.finish(after: process.child?.end) ?? [])
         exit.abnormalEnd = process.memory.abnormalEnd(code: code)
         guard code == 0 else { return exit }
         let path = process.scratch.path + "/" + CommandLauncher.resultName

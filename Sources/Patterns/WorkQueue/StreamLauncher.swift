@@ -105,7 +105,9 @@ final class StreamLauncher: JobLauncher {
                 without: privateVariables, directory: options.directory ?? scratch?.path)
             process.error = .pipe
             process.parentDeathSignal = SIGKILL
-            child = try StreamProcess(loop: loop, options: process, framing: framing, sizeLimit: QueueLimits.bodyBytes)
+            child = try StreamProcess(
+                loop: loop, options: process, line: CheckedLine(command: options.command, isStrict: options.isStrict),
+                framing: framing, sizeLimit: QueueLimits.bodyBytes)
         } catch {
             scratch?.remove(report: report)
             throw error

@@ -55,6 +55,7 @@ struct WorkerFlags: ParsableArguments {
         if let grace { options.grace = grace }
         options.directory = workdir
         options.isStrict = checks.isStrict
+        try CheckedLine.refuseEscapes(in: command, isStrict: options.isStrict)
         options.timeLimit = timeLimit
         options.stream = stream.flatMap(WorkerOptions.Stream.init)
         if let stream, options.stream == nil {
@@ -71,7 +72,7 @@ package struct WorkCommand: UserProgramCommand {
         discussion: """
             The job is the command's standard input and the file $WORK_ITEM_FILE. Exit 0 deletes it; 64-74, 76-78, 126 and 127 bury it; \
             anything else gives it back, later and later. The reservation is kept alive while the command runs. One word is a line for \
-            /bin/sh -c. What the command writes to $WORK_RESULT_FILE is the job's result. Ctrl-C lets running commands finish.
+            the shell, in which any failure counts. What the command writes to $WORK_RESULT_FILE is the job's result. Ctrl-C lets running commands finish.
 
             coterie work images --concurrency 4 --workdir . -- 'convert - small-$COTERIE_ITEM.png'
             coterie work images --until-empty --time-limit 5m -- ./resize.sh

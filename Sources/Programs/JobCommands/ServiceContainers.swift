@@ -6,6 +6,7 @@ import CommandKit
 import EventLoop
 import Manifests
 import Model
+import PatternKit
 import StandingServices
 import Transport
 
@@ -72,6 +73,7 @@ package struct ServiceRootCommand: StrictCommand {
         (options.merge, options.files) = (merge, standing.files.map(absolutePath))
         (options.deadline, options.minSuccess) = (deadline ?? options.deadline, minSuccess ?? options.minSuccess)
         options.isStrict = standing.checks.isStrict
+        if let merge { try CheckedLine.refuseEscapes(in: [merge], isStrict: options.isStrict) }
         try StandingFlags.run { [options] loop in SuppliedRun(StandingRoot(loop: loop, options: options)) }
     }
 }
@@ -121,6 +123,7 @@ package struct ServiceLeafCommand: StrictCommand {
         (options.usesFrames, options.shardTimeout) = (frames, shardTimeout ?? options.shardTimeout)
         options.usesTags = tagged
         options.isStrict = standing.checks.isStrict
+        for line in [leaf, setup ?? ""] { try CheckedLine.refuseEscapes(in: [line], isStrict: options.isStrict) }
         try StandingFlags.run { [options] loop in SuppliedRun(StandingLeaf(loop: loop, options: options)) }
     }
 }

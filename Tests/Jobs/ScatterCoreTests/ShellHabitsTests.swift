@@ -1,6 +1,7 @@
 // Hints about habits from bash and GNU parallel.
 import Model
 import ScatterCore
+import ShellLines
 import Testing
 
 private func warnings(_ leaf: String, _ sharder: ScatterGatherSpec.Sharder = .arguments) -> [String] {

@@ -2,6 +2,7 @@
 import EventLoop
 import Glibc
 import Model
+import PatternKit
 import ScatterClient
 import ScatterCore
 import ScatterJobs
@@ -20,11 +21,12 @@ final class CommandRunner: ShardRunner {
 
     private let loop: EventLoop
     private let spec: ScatterGatherSpec
-    private let rules: ScatterJobs.JobRules
+    private let rules: JobChecks
     private let stopWait: TimeSpan
     private let options: GatherLeafOptions
     private let workspace: Workspace
     private let grid: Grid?
+    private var line: CheckedLine?
     private var current: ShardTask?
     private var process: CommandProcess?
     /// The standard error of the command that ``stop(then:)`` has ended.
@@ -36,7 +38,7 @@ final class CommandRunner: ShardRunner {
     private var keeper: CheckpointKeeper?
 
     init(
-        loop: EventLoop, spec: ScatterGatherSpec, rules: ScatterJobs.JobRules, stopWait: TimeSpan,
+        loop: EventLoop, spec: ScatterGatherSpec, rules: JobChecks, stopWait: TimeSpan,
         options: GatherLeafOptions,
         workspace: Workspace,
         resolvingThrough references: JobHandle? = nil, checkpoints: LeafCheckpoints? = nil
@@ -149,19 +151,20 @@ final class CommandRunner: ShardRunner {
         variables = spec.withholding(variables)
         if let python = checkpoints?.python { variables = try python.install(in: variables) }
 
-        let shell = Shell(of: spec, notesIn: workspace.notes)
-        var (words, input): ([String], ChildProcess.Stream) = (try shell.words(for: spec.leaf), .null)
+        let shell = Shell(of: spec, rules: rules, notesIn: workspace.notes)
+        if line == nil { line = try shell.line(for: spec.leaf) }
+        var (first, input): (CheckedLine.Argument?, ChildProcess.Stream) = (nil, .null)
         var file: Int32 = -1
         defer { if file >= 0 { close(file) } }
         if let argument = bundle?.head.argument {
             if resolved?.hasArgument ?? !argument.isEmpty {
-                words = try shell.words(for: spec.leaf, argument: argument)
+                first = .text(argument)
             }
             if let given = resolved?.standardInput, given.count > 0 { input = .descriptor(try given.descriptor()) }
         } else if spec.shardsAreFiles {
             let path = try workspace.place(resolved?.input ?? task.input)
             file = open(workspace.directory + "/" + path, O_RDONLY | O_CLOEXEC)
-            words = try shell.words(for: spec.leaf, argument: ShardBundle.operand(path))
+            first = .text(ShardBundle.operand(path))
             input = file < 0 ? .null : .descriptor(file)
         } else if spec.sharder == .arguments {
             let bytes = try task.input.read(at: 0, limit: GatherLimits.argumentBytes)
@@ -174,11 +177,9 @@ final class CommandRunner: ShardRunner {
                 throw CoterieError(.badInput, "the line holds a zero byte; for a list from find -print0, use -0")
             }
             if let text = String(validating: bytes, as: UTF8.self) {
-                words = try shell.words(for: spec.leaf, argument: text)
+                first = .text(text)
             } else {
-                (words, input) = (
-                    try shell.wordsReadingArgument(for: spec.leaf), .descriptor(try task.input.descriptor())
-                )
+                (first, input) = (.standardInput, .descriptor(try task.input.descriptor()))
             }
         } else if task.input.count > 0 {
             input = .descriptor(try task.input.descriptor())
@@ -193,13 +194,13 @@ final class CommandRunner: ShardRunner {
             }
         }
         let process = try CommandProcess(
-            loop: loop, words, of: shell, in: workspace.directory, variables: variables, input: input,
+            loop: loop, shell.words(for: spec.leaf, argument: first), of: shell, line: line, argument: first,
+            in: workspace.directory, variables: variables, input: input,
             scratch: options.scratch
         )
         // The descriptor of the standard input must stay open until the process has it.
         withExtendedLifetime(resolved) {}
         self.process = process
-        process.rules = rules
         if !spec.eachJobs.isEmpty { process.returnedPaths = resolved?.paths }
         process.onEnd = { [weak self] in self?.ended(task, $0) }
         if let time { process.limit(to: time, wait: stopWait) }
@@ -207,13 +208,7 @@ final class CommandRunner: ShardRunner {
 
     private func ended(_ task: ShardTask, _ end: CommandProcess.End) {
         var end: CommandProcess.End = end
-        if case .exited(let code) = end.outcome, code != 0, spec.okExit.contains(code) {
-            // With `pipefail`, the exit code may be that of an earlier stage of a pipeline, whose failure left the last
-            // stage without input. That must not count as success. So the exit codes in `okExit` are accepted only if
-            // no earlier stage has failed.
-            let notes: ShellNotes? = Shell(of: spec, notesIn: workspace.notes).notes
-            if notes?.hasFailedBeforeLastStage != true { end.outcome = .exited(0) }
-        }
+        if case .exited(let code) = end.outcome, end.isOwn, spec.okExit.contains(code) { end.outcome = .exited(0) }
         if end.outcome == .exited(0), let why = end.lostResult { end.outcome = .impossible(why) }
         end.facts.isShortened = keeper?.isShortened ?? false
         storeLastCheckpoint(hasResult: end.outcome == .exited(0)) { [self] in collectFiles(of: task, after: end) }

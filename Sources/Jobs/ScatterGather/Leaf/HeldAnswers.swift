@@ -88,7 +88,8 @@ final class HeldAnswers {
     }
 
     /// Why the job fails, now that the program has ended without an open request; nil if it does not.
-    func failure(atEnd status: ChildProcess.ExitStatus, shell: Shell) -> String? {
+    func failure(atEnd exit: StreamProcess.Exit, shell: Shell) -> String? {
+        let status: ChildProcess.ExitStatus = exit.status
         guard isTolerant ? holdsLast : spec.strict else { return nil }
         guard !hasKilled else {
             return isExcused
@@ -98,7 +99,7 @@ final class HeldAnswers {
         let why: String =
             "the stream leaf ended with \(status) after its last answer"
             + (shell.failedStage(status).map { "; \($0)" } ?? "")
-        guard isTolerant, case .exited(let code) = status, shell.notes?.hasFailedBeforeLastStage != true else {
+        guard isTolerant, case .exited(let code) = status, exit.isOwn else {
             return why
         }
         // Exit code 1 is that of an uncaught end-of-file error in most languages, and of a loop whose last test failed.

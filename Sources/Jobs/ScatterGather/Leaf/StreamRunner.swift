@@ -34,6 +34,7 @@ final class StreamRunner: ShardRunner {
 
     private let loop: EventLoop
     private let spec: ScatterGatherSpec
+    private let rules: JobChecks
     private let stopWait: TimeSpan
     private let options: GatherLeafOptions
     private let workspace: Workspace
@@ -122,7 +123,7 @@ final class StreamRunner: ShardRunner {
     }
 
     private func start() throws(CoterieError) -> StreamProcess {
-        let shell = Shell(of: spec, notesIn: workspace.notes)
+        let shell = Shell(of: spec, rules: rules, notesIn: workspace.notes)
         let variables: [String: String] = shell.prepare(
             spec.withholding(spec.environment.merging(options.variables) { $1 }))
         kills = KillWatch(loop: loop)
@@ -133,6 +134,7 @@ final class StreamRunner: ShardRunner {
             options: CommandProcess.options(
                 shell.words(for: spec.leaf), in: workspace.directory, variables: variables,
                 scratch: options.scratch),
+            line: shell.line(for: spec.leaf),
             framing: spec.streamFrames ? .frames : spec.streamTagged ? .tagged : .lines,
             sizeLimit: StreamRunner.requestLimit)
         disk?.start(command: process.processID) { [weak process] in process?.kill() }
@@ -233,8 +235,8 @@ final class StreamRunner: ShardRunner {
         if hasTimedOut || exit.status != .exited(0) { sharedMemory?.removeLeftovers() }
         if let fault = exit.fault, !ranOutOfMemory, disk?.excess == nil { return giveUp(fault) }
         if isIdle {
-            let shell: Shell = Shell(of: spec, notesIn: workspace.notes)
-            if let why = held.failure(atEnd: exit.status, shell: shell) { return fail(why) }
+            let shell: Shell = Shell(of: spec, rules: rules, notesIn: workspace.notes)
+            if let why = held.failure(atEnd: exit, shell: shell) { return fail(why) }
             if held.noteEnd(standardError: standardError.bytes) {
                 standardError = OutputTail(limit: AttemptFacts.errorLimit)
             }

@@ -84,7 +84,8 @@ struct WorkspacePreparation {
     private func beginStrictly(in workspace: Workspace) async throws(CoterieError) {
         guard job.spec.strict else { return }
         try workspace.beginStrictly(scratch: options.scratch)
-        try await Shell(of: job.spec).check(in: workspace.directory, scratch: options.scratch, on: handle.loop)
+        try await Shell(of: job.spec, rules: job.rules)
+            .check(in: workspace.directory, scratch: options.scratch, on: handle.loop)
     }
 
     private func memoryFiles() async -> MemoryFiles { await handle.loop.blocking { MemoryFiles() } }
@@ -129,7 +130,7 @@ struct WorkspacePreparation {
         var variables = workspace.variables.merging(job.spec.environment) { $1 }.merging(options.variables) { $1 }
         // Hide the job's id from a cached setup, because other jobs may reuse its result.
         if job.spec.cacheSetup { variables["COTERIE_JOB"] = nil }
-        let shell = Shell(of: job.spec, notesIn: workspace.notes)
+        let shell = Shell(of: job.spec, rules: job.rules, notesIn: workspace.notes)
         variables = job.spec.withholding(variables)
         let given: [String: String] = CommandProcess.inherited.merging(variables) { $1 }
         var recorder: SetupVariables? = workspace.notes.map(SetupVariables.init)
@@ -163,9 +164,9 @@ struct WorkspacePreparation {
         async throws(CoterieError) -> CommandProcess.End?
     {
         let process = try CommandProcess(
-            loop: handle.loop, shell.words(for: command), of: shell, in: workspace.directory, variables: variables,
+            loop: handle.loop, shell.words(for: command), of: shell, line: shell.line(for: command),
+            in: workspace.directory, variables: variables,
             input: .null, scratch: options.scratch)
-        process.rules = job.rules
         let hasEnded = LoopCondition()
         process.onEnd = { _ in hasEnded.signal() }
         while process.end == nil {

@@ -117,15 +117,16 @@ final class MergeRun {
         variables["COTERIE_OUT"] = files.output
         guard !isKilled else { return nil }
         if handle.job.inputEnded { variables["COTERIE_SHARDS"] = "\(handle.job.shardCount)" }
-        let shell = Shell(of: spec, notesIn: spec.strict ? try makeScratch(in: scratch) : nil)
+        let shell = Shell(
+            of: spec, rules: handle.job.rules,
+            notesIn: handle.job.rules == .pipefail ? try makeScratch(in: scratch) : nil)
         try await shell.check(in: directory, scratch: scratch, on: handle.loop)
         let process = try CommandProcess(
-            loop: handle.loop, shell.words(for: command), of: shell, in: directory,
+            loop: handle.loop, shell.words(for: command), of: shell, line: shell.line(for: command), in: directory,
             variables: spec.environment.merging(variables) { $1 },
             input: .pipe,
             scratch: scratch)
         self.process = process
-        process.rules = handle.job.rules
         process.onEnd = { [weak self] end in
             self?.isDrained.signal()
             if end.outcome != .exited(0), !end.outcome.isMissingProgram { self?.onFailure?(MergeRun.summary(of: end)) }

@@ -6,6 +6,7 @@ import Model
 import NodeCore
 import NodeDocuments
 import NodePods
+import PatternKit
 import Pods
 import Protocol
 import Replicas
@@ -184,6 +185,9 @@ extension Agent {
         (job.key, job.owner) = (.random(in: 1 ... .max), core.jobOwner(authority))
         job.bind(to: account(of: authority))
         job.image.isNeeded = core.options.hasContainerWorkers
+        if core.usableLevel >= FeatureLevel.strictByDefault, !core.options.hasContainerWorkers {
+            job.chooseShell(hasBash: CheckedLine.bash() != nil)
+        }
         scatter.action = .create(job)
         command.command = .scatter(scatter)
         return .command(command)

@@ -1,7 +1,6 @@
 // Finds habits from bash and GNU parallel in a line for `/bin/sh`. Many of them give a wrong result instead of an error.
 
 public struct ShellHabits {
-    private static let keywords: Set<String> = ["if", "then", "elif", "else", "while", "until", "do", "!", "{"]
     private static let bashCommands: Set<String> = [
         "[[", "source", "declare", "typeset", "function", "shopt", "let", "pushd", "popd", "mapfile", "readarray",
     ]
@@ -14,6 +13,10 @@ public struct ShellHabits {
     private static let textUsers: Set<String> = ["echo", "printf", "curl", "tr", "grep", "sed", "[", "test"]
     private static let placeholders: [String] = ["{}", "{.}", "{/}", "{//}", "{/.}"]
 
+    /// Continues "the leaf …", if ``hasEscapeInEcho``.
+    public static let escapeInEcho: String = "has an echo with a backslash escape, which shells treat differently"
+    public static let escapeRemedy: String = "use printf; echo -e expands escapes, and echo -E prints them as they are"
+
     private let line: String
     private let scanner: ShellScanner
 
@@ -25,14 +28,48 @@ public struct ShellHabits {
             ?? scanner.expansions.lazy.compactMap(ShellHabits.bashConstruct(inExpansion:)).first
     }
 
+    /// Whether an `echo` has an escape such as `\t`, which dash's expands and bash's prints as it is.
+    public var hasEscapeInEcho: Bool {
+        scanner.lists.joined().contains { command in
+            let arguments: ArraySlice<ShellScanner.Word> = command.call.dropFirst()
+            let options: [String] = arguments.map(\.string).prefix { $0.hasPrefix("-") }
+            return command.name == "echo" && !options.contains { $0.contains("e") || $0.contains("E") }
+                && arguments.contains(where: ShellHabits.hasEscape)
+        }
+    }
+
+    private static func hasEscape(_ word: ShellScanner.Word) -> Bool {
+        var (value, quote): ([UInt8], UInt8?) = ([], nil)
+        var rest: ArraySlice<UInt8> = word.text[...]
+        while let byte = rest.popFirst() {
+            // An escape in a substitution belongs to another command, and one in `${…}` or `$'…'` to the shell.
+            let opens: String = quote == nil ? "({'" : "({"
+            if quote != UInt8(ascii: "'"),
+                byte == UInt8(ascii: "`") || byte == UInt8(ascii: "$") && opens.utf8.contains(rest.first ?? 0)
+            {
+                let close: UInt8 = byte == UInt8(ascii: "`") ? byte : [40: 41, 123: 125][rest.first ?? 0] ?? 39
+                rest = rest.lastIndex(of: close).map { rest[($0 + 1)...] } ?? []
+            } else if byte == quote || quote == nil && "'\"".utf8.contains(byte) {
+                quote = quote == nil ? byte : nil
+            } else if byte == UInt8(ascii: "\\"), quote != UInt8(ascii: "'"), let next = rest.first,
+                quote == nil || "\\\"$`\n".utf8.contains(next)
+            {
+                value.append(rest.removeFirst())
+            } else {
+                value.append(byte)
+            }
+        }
+        return zip(value, value.dropFirst()).contains { $0 == UInt8(ascii: "\\") && "abcefnrtv0\\".utf8.contains($1) }
+    }
+
     /// The first placeholder of GNU parallel or xargs in the line, such as `{}`. Nil if the line uses `$1`, `$@` or
     /// `$*`.
     /// - Parameter isQuotedToo: if true, also finds a placeholder in quotes, although that is more often meant as text.
-    func placeholder(isQuotedToo: Bool) -> String? {
+    public func placeholder(isQuotedToo: Bool) -> String? {
         let uses: [String] = ["$1", "${1", "${#1", "$@", "${@", "$*", "${*"]
         guard !uses.contains(where: { ShellHabits.has(Array(line.utf8), $0) }) else { return nil }
         for words in scanner.commands {
-            let texts: [String] = ShellHabits.texts(of: words)
+            let texts: [String] = words.map(\.string)
             let programs: [String] = texts.map { String($0.split(separator: "/").last ?? "") }
             guard !programs.contains(where: ShellHabits.braceUsers.contains) else { continue }
             let takesText: Bool = ShellHabits.textUsers.contains(programs.first ?? "")
@@ -54,13 +91,8 @@ public struct ShellHabits {
         word.allSatisfy { ShellScanner.isNameByte($0) || $0 >= 0x80 || "{}./-$\"'".utf8.contains($0) }
     }
 
-    /// The words of a command from its name on.
-    private static func texts(of words: [ShellScanner.Word]) -> [String] {
-        Array(words.map { String(decoding: $0.text, as: UTF8.self) }.drop(while: keywords.contains))
-    }
-
     private static func bashConstruct(inCommand words: [ShellScanner.Word]) -> String? {
-        let texts: [String] = texts(of: words)
+        let texts: [String] = words.map(\.string)
         guard let name = texts.first else { return nil }
         if bashCommands.contains(name) { return name }
         if name == "set", texts.contains("pipefail") { return "set -o pipefail" }

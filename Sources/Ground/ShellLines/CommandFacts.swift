@@ -1,0 +1,104 @@
+// What the checks need to know about each command of a line, beyond what bash tells its traps: the operators around it, and
+// the variables that it needs. A command that the checks cannot find here still runs as it would without them.
+
+struct CommandFacts {
+    /// The letters that the script looks for.
+    enum Mark: Character {
+        /// Its exit code 1 is an answer.
+        case answers = "a"
+        case pipesToSimple = "p"
+        case pipesToCompound = "P"
+        case readsPipe = "c"
+        case background = "b"
+        /// Its list goes on with `|| true`.
+        case tolerated = "t"
+        /// It stands before `&&` in a list that nothing tests.
+        case chained = "n"
+        case callsOwnFunction = "f"
+        /// It has no program, so its exit code is that of a substitution.
+        case onlyAssigns = "="
+    }
+
+    struct Entry {
+        var marks: Set<Mark> = []
+        var variables: Set<String> = []
+        /// The program's word, if the script has to watch whether the reader of this stage has left.
+        var watched: String?
+    }
+
+    /// By ``ShellScanner/Command/key``.
+    private(set) var entries: [[UInt8]: Entry] = [:]
+    private(set) var functions: [String] = []
+    /// Variables that stand only in the list of a `for`. bash reports nothing about a loop whose list is empty.
+    private(set) var loopVariables: [String] = []
+
+    /// SIGPIPE ends them when their reader has left, which their exit code shows. Watching a stage costs a process.
+    private static let endedBySignal: Set<String> = [
+        "cat", "zcat", "gzip", "gunzip", "bzcat", "bzip2", "xz", "xzcat", "sort", "uniq", "cut", "tr", "paste", "sed",
+        "awk", "grep", "head", "tail", "wc", "seq", "yes", "tee", "ls", "md5sum", "sha256sum", "cksum",
+    ]
+
+    init(_ scanner: ShellScanner, line: String) {
+        let all: [ShellScanner.Command] = Array(scanner.lists.joined())
+        functions = all.filter { $0.end == "()" }.compactMap { $0.words.last?.string }
+        // A watched stage may get another exit code, which only these two can show.
+        let watches: Bool = !line.contains("PIPESTATUS") && !line.contains("pipefail")
+        for list in scanner.lists {
+            for (index, command) in list.enumerated() where command.isSimple && command.end != "()" {
+                var entry: Entry = Entry(marks: marks(at: index, of: list), variables: Set(command.neededVariables))
+                if watches, command.isPiped, let word = command.call.first,
+                    !word.text.contains(where: "(`".utf8.contains),
+                    !command.isBuiltIn,
+                    entry.marks.contains(.background) || !CommandFacts.endedBySignal.contains(command.name)
+                {
+                    entry.watched = word.string
+                }
+                // Commands with the same text cannot be told apart, so only what holds for all of them may fail one.
+                if let other = entries[command.key] {
+                    if !other.marks.contains(.chained) { entry.marks.remove(.chained) }
+                    entry.marks.formUnion(other.marks.subtracting([.chained]))
+                    entry.variables.formIntersection(other.variables)
+                    entry.watched = entry.watched ?? other.watched
+                }
+                entries[command.key] = entry
+            }
+        }
+        let names: [ArraySlice<UInt8>] = Array(line.utf8).split { !ShellScanner.isNameByte($0) }
+        loopVariables = all.filter { $0.name == "for" }.flatMap(\.neededVariables).filter { name in
+            Int(name) == nil && names.count { $0.elementsEqual(name.utf8) } == 1
+        }
+    }
+
+    private func marks(at index: Int, of list: [ShellScanner.Command]) -> Set<Mark> {
+        func continues(_ command: ShellScanner.Command) -> Bool {
+            command.isPiped || ["&&", "||", "("].contains(command.end)
+        }
+        let command: ShellScanner.Command = list[index]
+        let start: Int = list[..<index].lastIndex { !continues($0) }.map { $0 + 1 } ?? 0
+        let end: Int = list[index...].firstIndex { !continues($0) } ?? list.count - 1
+        let lastStage: Int = list[index...].firstIndex { !$0.isPiped } ?? end
+        let later: ArraySlice<ShellScanner.Command> = list[(index + 1)..<(end + 1)]
+        var marks: Set<Mark> = []
+        if command.answers { marks.insert(.answers) }
+        if command.call.isEmpty || command.name.hasPrefix("$(") { marks.insert(.onlyAssigns) }
+        if functions.contains(command.name) { marks.insert(.callsOwnFunction) }
+        if command.isPiped { marks.insert(later.first?.opensCompound == true ? .pipesToCompound : .pipesToSimple) }
+        if index > 0, list[index - 1].isPiped, !command.opensCompound { marks.insert(.readsPipe) }
+        if list[lastStage].end == "&", lastStage == end { marks.insert(.background) }
+        if (index..<end).contains(where: { list[$0].end == "||" && ["true", ":"].contains(list[$0 + 1].name) }) {
+            marks.insert(.tolerated)
+        }
+        guard command.end == "&&", let next = later.first else { return marks }
+        let after: [String] = list.dropFirst(end + 1).first?.keywords ?? []
+        let isTested: Bool =
+            list[start].keywords.contains(where: ["if", "elif", "while", "until", "!"].contains)
+            || ["then", "do", "}"].contains(after.first ?? "")
+            || later.contains { $0.end == "||" || !$0.keywords.isEmpty || $0.name == "for" }
+        // As in `curl … && break` and `docker info > /dev/null && …`.
+        let isQuestion: Bool =
+            ["break", "continue", "exit", "return"].contains(next.name)
+            || command.words.contains { $0.string == "/dev/null" || $0.string == "--quiet" }
+        if !isTested, !isQuestion { marks.insert(.chained) }
+        return marks
+    }
+}
