@@ -61,7 +61,7 @@ public final class JobFeeder {
     ///   the rest is stored. Input that differs is refused with `conflict`.
     /// - Parameter fromRoot: the epoch of the root that feeds the job, and the shard size if the root has chosen it.
     /// - Parameter client: whose names of options the warnings use. A root does not know who has submitted its job.
-    /// - Parameter isChecked: whether the job has ``JobRules/checked``, if the handle has not read its record yet.
+    /// - Parameter isChecked: whether the job has ``JobChecks/checked``, if the handle has not read its record yet.
     public init(
         _ handle: JobHandle, format: RecordFormat = .lines, files: [Blob] = [], isReplay: Bool = false,
         fromRoot: ScatterJobCommand.Feed? = nil, client: JobClient = .commandLine, isChecked: Bool? = nil

@@ -33,7 +33,7 @@ public struct HeaderFilter: Sendable {
     /// - Parameters:
     ///   - inputHeader: empty if the input has none.
     ///   - statedLines: the number of header lines in each result, if the user has stated it (`outputHeader`).
-    ///   - isChecked: whether the job has ``JobRules/checked``. A ``warning`` fails such a job, so more of the results'
+    ///   - isChecked: whether the job has ``JobChecks/checked``. A ``warning`` fails such a job, so more of the results'
     ///     content is used to tell headers from data.
     public init?(inputHeader: [UInt8], statedLines: Int?, isChecked: Bool) {
         guard statedLines.map({ $0 > 0 }) ?? !inputHeader.isEmpty else { return nil }

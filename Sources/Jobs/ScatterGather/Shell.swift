@@ -15,7 +15,7 @@ struct Shell {
     private let excusesCodes: Bool
     let rules: JobChecks
     var isStrict: Bool { rules != .lenient }
-    /// Only for ``JobRules/pipefail``.
+    /// Only for ``JobChecks/pipefail``.
     let notes: ShellNotes?
 
     /// - Parameter notesIn: the directory for the shell's ``ShellNotes``. No command may use it.
@@ -52,10 +52,10 @@ struct Shell {
         return notes.prepare(variables)
     }
 
-    /// Under ``JobRules/pipefail``, a message that names the pipeline stage whose failure ended the last command; otherwise nil.
+    /// Under ``JobChecks/pipefail``, a message that names the pipeline stage whose failure ended the last command; otherwise nil.
     func failedStage(_ status: ChildProcess.ExitStatus) -> String? { notes?.failedStage(exitCode: status.shellCode) }
 
-    /// Under ``JobRules/pipefail``, throws unless the shell exists and accepts `-euo pipefail`.
+    /// Under ``JobChecks/pipefail``, throws unless the shell exists and accepts `-euo pipefail`.
     func check(in directory: String, scratch: String, on loop: EventLoop) async throws(CoterieError) {
         guard rules == .pipefail, case let words = try words(for: "exit 0"), words[0].pathComponents().last != "bash"
         else {

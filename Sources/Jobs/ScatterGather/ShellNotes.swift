@@ -1,4 +1,4 @@
-// The exit codes of a failed pipeline, for a stored job with ``JobRules/pipefail``. A trap records them. It is installed by a
+// The exit codes of a failed pipeline, for a stored job with ``JobChecks/pipefail``. A trap records them. It is installed by a
 // script (the *prologue*) that bash reads through `BASH_ENV`, so the user's command keeps its text and its line numbers.
 import EventLoop
 import Glibc

@@ -47,7 +47,7 @@ package struct SubmitRequest {
     package var client: JobClient = .commandLine
     /// See ``ScatterSupport/slots``. Needed with ``leavesSharderOpen``.
     var clusterSlots: Int = 0
-    /// Whether a strict job gets ``JobRules/checked``. The input is cut before the new job's record is read.
+    /// Whether a strict job gets ``JobChecks/checked``. The input is cut before the new job's record is read.
     var clusterChecksStrictJobs: Bool = false
 
     package init(_ spec: ScatterGatherSpec, input: Input) { (self.spec, self.input) = (spec, input) }

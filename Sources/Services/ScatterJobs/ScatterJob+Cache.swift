@@ -30,7 +30,7 @@ public struct CacheKeys: TaggedRecord, Sendable {
 struct CacheRecipe: Hashable {
     private var spec: ScatterGatherSpec
     private var pod: PodSpec
-    private var rules: JobRules
+    private var rules: JobChecks
 
     /// Starts from the whole specification and clears the fields that cannot change a result, so that a newly added
     /// option is part of the recipe by default.

@@ -45,7 +45,7 @@ extension ScatterJob {
 
     func needsRows(of source: ScatterJob) -> Bool { chain.isEach && !inputEnded && chain.input?.key == source.key }
 
-    /// A source is partial only if its `minSuccess` allows that. A job with ``JobRules/pipefail`` still refuses it, unless
+    /// A source is partial only if its `minSuccess` allows that. A job with ``JobChecks/pipefail`` still refuses it, unless
     /// the missing shards become failed shards of its own.
     func refusesPartialResult(of named: JobSource) -> Bool {
         rules == .pipefail && (!chain.isEach || (chain.files + chain.after).contains { $0.key == named.key })

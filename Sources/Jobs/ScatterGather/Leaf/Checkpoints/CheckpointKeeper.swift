@@ -21,7 +21,7 @@ final class LeafCheckpoints {
     /// Each warning costs a commit, so a leaf gives it once.
     fileprivate var warnings: Set<String> = []
     fileprivate let outputWarning: String
-    /// Nil unless the job's rules are ``JobRules/checked``.
+    /// Nil unless the job's rules are ``JobChecks/checked``.
     let python: PythonFlushing?
 
     init(

@@ -1,7 +1,7 @@
 // The rules by which a job runs. They follow from the stored record, so a job keeps them through an upgrade.
 import Model
 
-public enum JobRules: Hashable, Sendable {
+public enum JobChecks: Hashable, Sendable {
     /// `--no-strict`: only a line's own exit code counts, and a doubt is a warning.
     case lenient
     /// A strict job from before ``FeatureLevel/strictByDefault``, whose lines run under `bash -euo pipefail`.
@@ -11,7 +11,7 @@ public enum JobRules: Hashable, Sendable {
 }
 
 extension ScatterJob {
-    public var rules: JobRules {
+    public var rules: JobChecks {
         guard spec.strict else { return .lenient }
         return createdAtLevel >= FeatureLevel.strictByDefault ? .checked : .pipefail
     }
