@@ -274,7 +274,7 @@ extension Integration {
                     "scatter", "--leaf", "no-such-program", "--index", "1", "--detach",
                 ])
                 let wait = try await cluster.coterie(["gather", "wait", missing.lines.first ?? ""])
-                #expect(wait.code == 1 && wait.stderr.contains("no-such-program: not found"), "\(wait)")
+                #expect(wait.code == 1 && wait.stderr.contains("no-such-program: command not found"), "\(wait)")
             }
         }
 

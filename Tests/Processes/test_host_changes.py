@@ -322,13 +322,13 @@ def test_an_unfit_node_is_left_out(new_cluster):
             assert client.run("scatter", "--index", "1", "--leaf", f"[ $COTERIE_NODE = {name} ] || exit 127; echo $COTERIE_NODE") == f"{name}\n"
             merge = f"[ $COTERIE_NODE = {name} ] || exit 127; cat"
             assert client.run(*SQUARES, "--merge", merge, stdin=NUMBERS) == SQUARED
-        ends(client.attempt(*SQUARES, "--merge", "no-such-program", stdin=NUMBERS), 1, "no-such-program: not found")
+        ends(client.attempt(*SQUARES, "--merge", "no-such-program", stdin=NUMBERS), 1, "no-such-program: command not found")
         done = client.attempt("scatter", "--index", "60", "--retries", "0", "--leaf", "[ $COTERIE_NODE != n1 ] || exit 127; sleep 0.1; echo")
         assert len(ends(done, 7, "node n1 was left out")) > 45, done.stderr
         done = client.attempt("scatter", "--index", "12", "--leaf", "[ $COTERIE_SHARD != 0 ] || exit 127; sleep 0.1; echo")
         assert (len(ends(done, 7, "shard 0 on")), "left out" in done.stderr) == (11, False)
         for count in ("1", "500"):
-            ends(client.attempt("scatter", "--index", count, "--leaf", "no-such-program"), 1, "no-such-program: not found")
+            ends(client.attempt("scatter", "--index", count, "--leaf", "no-such-program"), 1, "no-such-program: command not found")
             ends(client.attempt("scatter", "--index", count, "--setup", "echo broken >&2; exit 3", "--leaf", "true"), 1, "exit code 3", "broken")
 
 

@@ -33,6 +33,8 @@ py() { PYTHONPATH=$CLIENT "$PYTHON" -c "import coterie, os; cluster = coterie.co
 def test_contract(new_cluster, name):
     cluster = new_cluster(1, http=True)
     cluster.flags += ["--cdi-dir", str(stand_ins.describe_gpus(cluster.directory))]
+    if name.startswith("level-7/"):
+        cluster.nodes[0].environment["COTERIE_FEATURE_LEVEL"] = "7"
     with cluster:
         client = cluster.client()
         if "localhost/small/" in CASES[name]:
