@@ -70,7 +70,7 @@ final class StreamRunner: ShardRunner {
         (self.loop, self.spec, self.options, self.workspace, lastAnswer) = (
             loop, job.spec, options, workspace, loop.now
         )
-        stopWait = job.stopWait
+        (rules, stopWait) = (job.rules, job.stopWait)
         timer = LoopTimer(loop: loop)
         held = HeldAnswers(loop: loop, job: job, hasMore: hasMore)
         held.onRoom = onRoom
