@@ -28,12 +28,12 @@ SENDS_INPUT = Absent("the client sends files and input by itself")
 OPTIONS = [
     Option(
         "leaf", kinds.COMMAND, "The command for one shard.", Field(1, type="String", default='""'), group="LeafFlags", in_service=True,
-        manifest=As(help="sh -c text, run once a shard: shard on stdin, result on stdout."),
+        manifest=As(help="A line for the shell, run once a shard: shard on stdin, result on stdout."),
         swift=Via("scatter(leaf, …)"), python=Via("submit(command, …)"),
     ),
     Option(
         "merge", kinds.COMMAND, "The command for all results.", Field(2), in_service=True,
-        manifest=As(help="sh -c text, run once: results on stdin in shard order. Default: they are concatenated."),
+        manifest=As(help="A line for the shell, run once: results on stdin in shard order. Default: they are concatenated."),
     ),
     Option(
         "mergeFiles", kinds.SWITCH, "The merge also finds the results as files in $COTERIE_RESULTS.", Field(3),
@@ -122,13 +122,13 @@ OPTIONS = [
     ),
     Option(
         "setup", kinds.COMMAND, "A command that prepares each leaf's directory, once.", Field(20), in_service=True,
-        manifest=As(help="sh -c text, run once in the working directory of each leaf."),
+        manifest=As(help="A line for the shell, run once in the working directory of each leaf."),
     ),
     Option(
         "cacheSetup", kinds.SWITCH, "Run the setup once for each node, and reuse its result in your later jobs with the same files.", Field(60),
     ),
     Option(
-        "shell", kinds.TEXT, "The shell for leaf, setup and merge, such as bash: a name in PATH, or a path (default /bin/sh).", Field(27),
+        "shell", kinds.TEXT, "The shell for leaf, setup and merge, such as sh: a name in PATH, or a path (default bash; /bin/sh without it, or if not strict).", Field(27),
         value_name="program",
     ),
     Option(

@@ -51,6 +51,13 @@ private func warnings(_ leaf: String, _ sharder: ScatterGatherSpec.Sharder = .ar
         }
     }
 
+    @Test(arguments: [
+        (#"echo "a\tb""#, true), (#"x | echo -n 'a\n'"#, true), (#"echo a\\tb"#, true), (#"echo $(echo "\t")"#, true),
+        (#"echo -e "a\tb""#, false), (#"echo -E 'a\n'"#, false), (#"echo a\tb "\$x \"" $'\t'"#, false),
+        (#"echo "$(printf 'a\tb')" ${x//\t/}"#, false), (#"printf 'a\n'; echo '\.'"#, false),
+    ])
+    func anEscapeInEchoIsFound(line: String, isFound: Bool) { #expect(ShellHabits(line).hasEscapeInEcho == isFound) }
+
     @Test func anyTextCanBeScanned() {
         var random = SeededGenerator(seed: 1)
         let letters = Array(#"$({[\'"`)}]<>&|=# a1:é"# + "\n")
@@ -58,6 +65,7 @@ private func warnings(_ leaf: String, _ sharder: ScatterGatherSpec.Sharder = .ar
             let line = String(
                 (0..<Int.random(in: 0...12, using: &random)).compactMap { _ in letters.randomElement(using: &random) })
             #expect(warnings(line).count <= 2)
+            #expect(ShellLine(line).checkVariables.count == 2)
         }
         #expect(warnings(String(repeating: "\"$(", count: 30_000)) == [])
     }

@@ -58,7 +58,8 @@ public struct ScatterGatherSpec: Hashable, Sendable {
     public var grid: [String]
     /// Number of lines at the start of each result that the output has only once; 0 keeps all lines.
     public var outputHeader: Int?
-    /// The shell for leaf, setup and merge, such as bash: a name in PATH, or a path (default /bin/sh).
+    /// The shell for leaf, setup and merge, such as sh: a name in PATH, or a path (default bash; /bin/sh without it, or
+    /// if not strict).
     public var shell: String?
     /// Run the setup once for each node, and reuse its result in your later jobs with the same files.
     public var cacheSetup: Bool

@@ -47,7 +47,8 @@ public struct ScatterOptions: Hashable, Sendable {
     public var setup: String? = nil
     /// Run the setup once for each node, and reuse its result in your later jobs with the same files.
     public var cacheSetup: Bool = false
-    /// The shell for leaf, setup and merge, such as bash: a name in PATH, or a path (default /bin/sh).
+    /// The shell for leaf, setup and merge, such as sh: a name in PATH, or a path (default bash; /bin/sh without it, or
+    /// if not strict).
     public var shell: String? = nil
     /// Variables for leaf, setup and merge.
     public var environment: [String: String] = [:]

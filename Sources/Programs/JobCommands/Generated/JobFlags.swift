@@ -64,7 +64,7 @@ struct GatherFlags: JobFlags {
     var setup: String?
     @Flag(help: "Run the setup once for each node, and reuse its result in your later jobs with the same files.")
     var cacheSetup: Bool = false
-    @Option(help: ArgumentHelp("The shell for leaf, setup and merge, such as bash: a name in PATH, or a path (default /bin/sh).", valueName: "program"))
+    @Option(help: ArgumentHelp("The shell for leaf, setup and merge, such as sh: a name in PATH, or a path (default bash; /bin/sh without it, or if not strict).", valueName: "program"))
     var shell: String?
     @Option(help: ArgumentHelp("NAME=VALUE, or NAME to pass on yours; may be repeated.", valueName: "variable"))
     var env: [String] = []

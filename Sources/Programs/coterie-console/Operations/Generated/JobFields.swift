@@ -31,7 +31,7 @@ extension JobOptions {
         APIField(name: "strict", schema: .boolean, isRequired: false, text: "If false: count only a line's own exit code, keep state between shards, and only warn about doubtful input and results. Default true."),
         APIField(name: "setup", schema: .string, isRequired: false, text: "A command that prepares each leaf's directory, once."),
         APIField(name: "cacheSetup", schema: .boolean, isRequired: false, text: "Run the setup once for each node, and reuse its result in your later jobs with the same files."),
-        APIField(name: "shell", schema: .string, isRequired: false, text: "The shell for leaf, setup and merge, such as bash: a name in PATH, or a path (default /bin/sh)."),
+        APIField(name: "shell", schema: .string, isRequired: false, text: "The shell for leaf, setup and merge, such as sh: a name in PATH, or a path (default bash; /bin/sh without it, or if not strict)."),
         APIField(name: "env", schema: .strings, isRequired: false, text: "Variables for leaf, setup and merge."),
         APIField(name: "copies", schema: .integer(1...7), isRequired: false, text: "Nodes that must have synced input and results (default 2, or 1 on a single node)."),
         APIField(name: "keep", schema: .duration, isRequired: false, text: "How long the job is kept after its end (default 7d)."),

@@ -177,7 +177,8 @@ class Submitter(abc.ABC):
             results. Default true.
         setup: A command that prepares each leaf's directory, once.
         cache_setup: Run the setup once for each node, and reuse its result in your later jobs with the same files.
-        shell: The shell for leaf, setup and merge, such as bash: a name in PATH, or a path (default /bin/sh).
+        shell: The shell for leaf, setup and merge, such as sh: a name in PATH, or a path (default bash; /bin/sh without it, or if
+            not strict).
         env: Variables for leaf, setup and merge.
         copies: Nodes that must have synced input and results (default 2, or 1 on a single node).
         keep: How long the job is kept after its end (default 7d).
