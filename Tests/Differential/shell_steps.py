@@ -28,7 +28,7 @@ FAILURES = [
     Failure("sh -c 'kill -SEGV $$' | cat", 139),
     Failure("no-such-program 2>/dev/null | wc -l", 127, suits_lenient_job=False),
     Failure("echo text | gzip -d | wc -c", 1),
-    Failure("grep text /no/such/file | wc -l", 2),
+    Failure("grep text no-such-file | wc -l", 2),
     Failure("if sh -c 'exit 4' | grep -q text; then echo found; fi", 4),
     Failure("{ sh -c 'exit 5'; echo later; } | cat", 5),
     Failure("""echo "<$(sh -c 'exit 6')>" """, 6),
@@ -36,8 +36,8 @@ FAILURES = [
     Failure("cat <(sh -c 'exit 9')", 9, suits_lenient_job=False),
     Failure("sh -c 'exit 10' & wait", 10),
     Failure("step() { sh -c 'exit 11'; echo later; }; step", 11),
-    Failure("cd /no/such/folder && ls; echo next", 1),
-    Failure("cat /no/such/file; echo next", 1),
+    Failure("cd no-such-folder && ls; echo next", 1),
+    Failure("cat no-such-file; echo next", 1),
     Failure("sh -c 'exit 65'; echo next", 65),
 ]
 #: These succeed, although `bash -euo pipefail` would end at most of them, or take another branch.
