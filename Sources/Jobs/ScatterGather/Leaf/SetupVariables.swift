@@ -38,7 +38,8 @@ struct SetupVariables {
         let start: [String] = [
             save, #"coterie_exit() { set -- "${2-$?}"; : $(coterie_save after); exit "$1"; }"#, "coterie_setup=1",
             ": $(coterie_save before)", "trap ': $(coterie_save after)' EXIT",
-            #"if [ -n "${BASH_VERSION-}" ]; then shopt -s expand_aliases; fi"#,
+            // A line that names `shopt` outside quotes would be refused under dash.
+            #"if [ -n "${BASH_VERSION-}" ]; then eval 'shopt -s expand_aliases'; fi"#,
             "alias exec='exec ${coterie_setup:+$(coterie_save after)}' exit='${coterie_setup:+\"coterie_exit\"} exit'",
         ]
         // An alias applies from the next line on. Other setups stay on the first line, and so keep their line numbers.
