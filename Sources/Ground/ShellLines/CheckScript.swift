@@ -22,10 +22,9 @@ enum CheckScript {
 
         # Arguments: $? and $#, then PIPESTATUS, then $_.
         __coterie_before() {
-            if [[ $1$__coterie_due == 0 && ${PIPESTATUS[*]} != *[1-9]* &&
-                ${__coterie_plain[$BASHPID${FUNCNAME[1]-}$BASH_COMMAND]-} ]]; then
+            if [[ $#$__coterie_due == 4 && ${__coterie_plain[$BASHPID${FUNCNAME[1]-}$BASH_COMMAND]-} ]]; then
                 __coterie_ran[++__coterie_count & 15]=$BASH_COMMAND __coterie_marks=${__coterie_plain[$BASHPID${FUNCNAME[1]-}$BASH_COMMAND]}
-            else
+            elif [[ ${FUNCNAME[1]-} != __coterie_* ]]; then
                 __coterie_examine "$1" "$2" "${FUNCNAME[1]-}" "${@:3:$#-3}"
             fi
         }
@@ -47,7 +46,7 @@ enum CheckScript {
                 __coterie_slow follow_up
             # Inside a trap, and on entering a function, bash reports the last command again. It also reports a subshell
             # that has failed, and at the end of a substitution the command around it.
-            [[ $BASH_COMMAND != "$__coterie_foreign" && $BASH_COMMAND != \([^\(]* ]] || return 0
+            [[ $BASH_COMMAND != "$__coterie_foreign" && $BASH_COMMAND != @(\([^\(]*|eval\ ?\$COTERIE_CHECKS?) ]] || return 0
             [[ $BASH_COMMAND != "${__coterie_parent[2]-}" || $BASH_COMMAND != *[\(\`]* ]] || return 0
             __coterie_look_up "$BASH_COMMAND"
             if [[ $3 && $__coterie_functions != *" $3 "* || $__marks == \?* && $__last == eval\ * ]]; then
@@ -56,7 +55,7 @@ enum CheckScript {
                 [[ $BASH_COMMAND != trap\ * ]] || __coterie_slow prepare
                 return 0
             fi
-            if [[ $BASH_COMMAND == "$__last" && $BASHPID == "$__coterie_shell" && $__marks != *[pPcb]* ]]; then return 0; fi
+            if [[ $BASH_COMMAND == "$__last" && $BASHPID == "$__coterie_shell" && $__marks != *@(b|[pP]*c|c*[pP])* ]]; then return 0; fi
             if [[ $__coterie_marks != *[pP]* || $__marks != *c* ]]; then
                 if [[ $__coterie_failed || $1 != 0 && $__coterie_marks == *n* || $# -gt 4 && ${*:4:$#-4} == *[1-9]* ||
                     $__last == *=*[\(\`]* && -s /dev/fd/119 ]]; then
@@ -86,7 +85,7 @@ enum CheckScript {
             fi
             if [[ $__marks == *[wb]* || $BASH_COMMAND == @(trap|exit|return|kill|pkill|killall)\ * ]]; then
                 __coterie_slow prepare
-            elif [[ $BASH_COMMAND == @(eval\ *|*=*[\(\`]*) ]]; then
+            elif [[ $__marks == *n* || $BASH_COMMAND == @(eval\ *|*=*[\(\`]*) && $BASH_COMMAND != *=\$\(\(*\)\) ]]; then
                 __coterie_due=1
             elif [[ $__marks != *[pPc]* ]]; then
                 __coterie_plain[$BASHPID$3$BASH_COMMAND]=$__marks-
@@ -100,6 +99,7 @@ enum CheckScript {
 
         __coterie_end() {
             trap - DEBUG ERR RETURN
+            [[ $BASHPID == "$__coterie_shell" ]] || return "$1"
             if [[ $__coterie_failed$__coterie_after$__coterie_loops${__coterie_jobs[*]-} || ${*:1:$#-1} == *[1-9]* || -s /dev/fd/119 ]]; then
                 __coterie_slow conclude "${@:1:$#-1}"
             fi
@@ -108,7 +108,10 @@ enum CheckScript {
 
         # Reading the other functions takes longer than most lines, so it waits until one is needed.
         __coterie_slow() {
+            local __options=$-
+            set +a
             eval "$__coterie_rest"
+            [[ $__options != *a* ]] || set -a
             __coterie_slow "$@"
         }
 
@@ -147,11 +150,12 @@ enum CheckScript {
         __coterie_reader_has_left() { [[ -p /dev/fd/1 ]] && read -t 0 -u 1; }
 
         # Sets __name to the failure that a subshell has noted with exit code $1, since this shell's command number $2.
+        # $3 is "sure" for only those that nothing can have tested.
         __coterie_find_note() {
             local __kind __code __text __found=1
             [[ -s /dev/fd/119 ]] || return 1
             while IFS=' ' read -rd '' __kind __code __text; do
-                if [[ $__kind == "$__coterie_shell":* && ${__kind#*:} -ge $2 && $__code == $1 ]]; then
+                if [[ $__kind == "$__coterie_shell":${3-}* && ${__kind##*:} -ge $2 && $__code == $1 ]]; then
                     __name=$__text __status=$__code __found=0
                 fi
             done </dev/fd/119
@@ -232,7 +236,7 @@ enum CheckScript {
             if __coterie_counts; then
                 [[ $__coterie_marks != *[pPc]* && ! -o pipefail || $# == 2 || ${!#} != 0 ]] || return 0
                 __coterie_fail "$__status" "$__name"
-            elif [[ $1${!#} == 00 && $__last == *=*[\(\`]* ]] && __coterie_find_note '*' "$__coterie_count"; then
+            elif [[ $1${!#} == 00 && $__last == *=*[\(\`]* ]] && __coterie_find_note '*' "$__coterie_count" sure; then
                 # A command has the exit code of its last substitution at most.
                 __coterie_fail "$__status" "$__name"
             fi
@@ -260,20 +264,20 @@ enum CheckScript {
             fi
         }
 
-        __coterie_note_for_parent() { __coterie_note "${__coterie_parent[0]}:${__coterie_parent[1]}" "$1" "$2"; }
+        __coterie_note_for_parent() { __coterie_note "${__coterie_parent[0]}:${3-}:${__coterie_parent[1]}" "$1" "$2"; }
 
         # A loop in a pipeline or in the background runs no trap at its end, so a subshell notes each failure at once.
         __coterie_tell_parent() {
             local __name __status
             __coterie_counts || return
             if [[ -z $__coterie_line_reads ]] && __coterie_is_unseen; then __coterie_fail "$__status" "$__name"; fi
-            [[ $__coterie_line_reads && ${__coterie_parent[2]} == *=*[\(\`]* ]] || __coterie_note_for_parent "$__status" "$__name"
+            [[ $__coterie_line_reads && ${__coterie_parent[2]} == *=*[\(\`]* ]] || __coterie_note_for_parent "$__status" "$__name" sure
         }
 
         # The end of a shell. Arguments: $?, then PIPESTATUS.
         __coterie_conclude() {
             local __name __status __id __last=${__coterie_ran[__coterie_count & 15]}
-            [[ -z ${__coterie_is_over-} && $BASHPID == "$__coterie_shell" ]] || return
+            [[ -z ${__coterie_is_over-} ]] || return
             [[ -z $__coterie_after ]] || __coterie_follow_up
             [[ $__last == exit* || -o pipefail && -z $__coterie_failed && $1 != 0 ]] || __coterie_judge_stages "${@:2}"
             for __id in "${!__coterie_jobs[@]}"; do kill -0 "$__id" 2>/dev/null || __coterie_collect "$__id"; done
@@ -332,6 +336,7 @@ enum CheckScript {
                 if [[ ${!-} != "${__coterie_after[3]}" && $BASHPID == "$__coterie_shell" ]]; then
                     __coterie_jobs[$!]="${__coterie_after[2]} ${__coterie_after[1]}"
                     wait() { __coterie_wait "$@"; }
+                    export -nf wait
                 fi
                 ;;
             trap)
@@ -350,6 +355,7 @@ enum CheckScript {
             [[ ${1-} == +([[:alnum:]_./+-]) && ! -o posix ]] && type -P "$1" >/dev/null || return
             ! declare -F "$1" >/dev/null || return
             eval "function $1 { __coterie_stage $1 \"\$@\"; }"
+            export -nf "$1"
             __coterie_after=(watch "$1")
         }
 

@@ -33,9 +33,10 @@ struct CommandFacts {
     private(set) var loopVariables: [String] = []
 
     /// SIGPIPE ends them when their reader has left, which their exit code shows. Watching a stage costs a process.
-    private static let endedBySignal: Set<String> = [
+    static let endedBySignal: Set<String> = [
         "cat", "zcat", "gzip", "gunzip", "bzcat", "bzip2", "xz", "xzcat", "sort", "uniq", "cut", "tr", "paste", "sed",
-        "awk", "grep", "head", "tail", "wc", "seq", "yes", "tee", "ls", "md5sum", "sha256sum", "cksum",
+        "awk", "grep", "head", "tail", "wc", "seq", "yes", "tee", "ls", "md5sum", "sha256sum", "cksum", "echo",
+        "printf",
     ]
 
     init(_ scanner: ShellScanner, line: String) {
@@ -43,13 +44,20 @@ struct CommandFacts {
         functions = all.filter { $0.end == "()" }.compactMap { $0.words.last?.string }
         // A watched stage may get another exit code, which only these two can show.
         let watches: Bool = !line.contains("PIPESTATUS") && !line.contains("pipefail")
-        for list in scanner.lists {
+        for (offset, list) in scanner.lists.enumerated() {
             for (index, command) in list.enumerated() where command.isSimple && command.end != "()" {
                 var entry: Entry = Entry(marks: marks(at: index, of: list), variables: Set(command.neededVariables))
                 if watches, command.isPiped, let word = command.call.first,
                     !word.text.contains(where: "(`".utf8.contains),
                     !command.isBuiltIn,
                     entry.marks.contains(.background) || !CommandFacts.endedBySignal.contains(command.name)
+                {
+                    entry.watched = word.string
+                }
+                // bash would replace a subshell by its only program, and so run no trap at its end. A line that
+                // kills it depends on that.
+                if list.count == 1, scanner.subshells.contains(offset), !command.isBuiltIn, !line.contains("kill"),
+                    let word = command.call.first, !word.text.contains(where: "(`".utf8.contains)
                 {
                     entry.watched = word.string
                 }
@@ -97,6 +105,7 @@ struct CommandFacts {
         // As in `curl … && break` and `docker info > /dev/null && …`.
         let isQuestion: Bool =
             ["break", "continue", "exit", "return"].contains(next.name)
+            || ["[", "[[", "test", "(("].contains(command.name)
             || command.words.contains { $0.string == "/dev/null" || $0.string == "--quiet" }
         if !isTested, !isQuestion { marks.insert(.chained) }
         return marks

@@ -83,7 +83,9 @@ extension ShellScanner.Command {
         guard !["[", "[[", "test", "case"].contains(name) else { return [] }
         let assignments: [ShellScanner.Word] =
             Self.declarations.contains(name) ? words : Array(words.prefix { $0.assignedName != nil })
-        let assigned: [String] = assignments.compactMap(\.assignedName)
+        let assigned: [String] = assignments.compactMap { word in
+            word.assignedName.flatMap { word.string.contains("$" + $0) || word.string.contains("${" + $0) ? $0 : nil }
+        }
         var guarded: [String] = []
         let names: [String] = expansions.compactMap { text in
             let body: ArraySlice<UInt8> = text.drop { $0 == UInt8(ascii: "#") }

@@ -30,6 +30,18 @@ public struct ShellFailure: Equatable, Sendable {
         self = failure
     }
 
+    /// Judges the exit codes that ``ShellLine/pipelineCall`` has written for these stages.
+    public init?(codes: [UInt8], of stages: [ShellLine.Stage]) {
+        let codes: [Int32] = String(decoding: codes, as: UTF8.self).split(separator: " ").compactMap { Int32($0) }
+        guard codes.count == stages.count else { return nil }
+        let failed: Int? = codes.indices.first { index in
+            let isExcused: Bool = codes[index] == 141 || codes[index] == 1 && stages[index].answers
+            return codes[index] != 0 && (!isExcused || index == codes.count - 1)
+        }
+        guard let failed else { return nil }
+        self.init(kind: failed == codes.count - 1 ? .own : .failed, code: codes[failed], subject: stages[failed].text)
+    }
+
     private init(kind: Kind, code: Int32, subject: String) {
         (self.kind, self.code, self.subject) = (kind, code, subject)
     }

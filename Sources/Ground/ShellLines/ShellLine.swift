@@ -3,8 +3,17 @@
 import Model
 
 public struct ShellLine: Sendable {
+    public struct Stage: Sendable {
+        /// Those that must be set.
+        public let variables: [String]
+        let text: String
+        let answers: Bool
+    }
+
     /// What comes before the line's text, in the same line, so that bash's messages keep their line numbers.
     public static let checkCall: String = #"eval "$COTERIE_CHECKS"; "#
+    /// Replaces ``checkCall`` for a line with ``stages``. It starts about twice as fast, because Coterie judges the codes.
+    public static let pipelineCall: String = #"trap 'printf "%s " "${PIPESTATUS[@]}" >&3' EXIT; "#
     /// Linux limits each variable to 128 KiB.
     private static let factBytes: Int = 96 << 10
     private static let keyBytes: Int = 4_000
@@ -12,8 +21,8 @@ public struct ShellLine: Sendable {
     public let text: String
     /// See ``ShellHabits/bashConstruct``.
     public let bashConstruct: String?
-    /// The variables that the line needs if it is one simple command, whose exit code says all; otherwise nil.
-    public let variablesOfSingleCommand: [String]?
+    /// The commands of a line that is one command or pipeline, whose exit codes say all. Otherwise it is empty.
+    public let stages: [Stage]
     /// Whether the line may go on after a failure on purpose, or runs other text that may.
     public let mayTolerateFailures: Bool
     /// The options with which a POSIX shell stops at a failure, if they cannot refuse a sound run of this line.
@@ -28,12 +37,16 @@ public struct ShellLine: Sendable {
         self.text = text
         self.scanner = scanner
         bashConstruct = ShellHabits(text).bashConstruct
-        let only: ShellScanner.Command? = commands.count == 1 ? commands.first : nil
-        let isSingle: Bool =
-            only.map { !$0.opensCompound && ["", ";"].contains($0.end) && !$0.runsOtherText } == true
-            && !text.contains("$(") && !text.contains("`")
-        variablesOfSingleCommand = isSingle ? only?.neededVariables : nil
-        plainWords = isSingle ? only.flatMap(ShellLine.plainWords(of:)) : nil
+        let isPipeline: Bool =
+            commands.allSatisfy { $0.isSimple && !$0.opensCompound && !$0.runsOtherText }
+            && commands.dropLast().allSatisfy { $0.isPiped && CommandFacts.endedBySignal.contains($0.name) }
+            && ["", ";"].contains(commands.last?.end) && scanner.lists.count == 1 && !text.contains("$(")
+            && !text.contains("`")
+        stages = (isPipeline ? commands : []).map { command in
+            let text: String = String(decoding: command.text.reversed().drop { $0 == 32 }.reversed(), as: UTF8.self)
+            return Stage(variables: command.neededVariables, text: text, answers: command.answers)
+        }
+        plainWords = stages.count == 1 ? ShellLine.plainWords(of: commands[0]) : nil
         mayTolerateFailures =
             text.contains("$?") || text.contains("PIPESTATUS")
             || commands.contains { command in

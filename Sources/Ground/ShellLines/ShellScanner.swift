@@ -26,6 +26,8 @@ struct ShellScanner {
 
     /// The commands of the line, and those of each subshell and substitution in it. The line's own come last.
     private(set) var lists: [[Command]] = []
+    /// The indices of the ``lists`` that are subshells.
+    private(set) var subshells: Set<Int> = []
     /// The first operator that only bash has.
     private(set) var bashOperator: String?
 
@@ -89,7 +91,10 @@ struct ShellScanner {
             } else if let sign = ShellScanner.separators.first(where: isAt) {
                 finish(with: sign == "\n" ? ";" : sign, at: position, expansions: exchange(&found, with: []))
                 at += sign.utf8.count
-                if sign == "(" { scanCommands(until: UInt8(ascii: ")"), depth: depth + 1) }
+                if sign == "(" {
+                    scanCommands(until: UInt8(ascii: ")"), depth: depth + 1)
+                    subshells.insert(lists.count - 1)
+                }
                 for document in sign == "\n" ? exchange(&documents, with: []) : [] {
                     scanDocument(until: document.delimiter, depth: depth)
                     list[document.command].expansions += exchange(&found, with: [])

@@ -22,10 +22,13 @@ public enum ResultDoubt: Sendable {
         func ends(_ line: ArraySlice<UInt8>?, with text: String) -> Bool {
             line?.suffix(text.utf8.count).elementsEqual(text.utf8) ?? false
         }
-        // As in `/bin/sh: 1: tool: not found` and `bash: line 1: tool: command not found`.
+        // As in `./script: 1: tool: not found`, `sh: tool: not found` and `bash: line 1: tool: command not found`.
         func isMissingProgram(_ line: ArraySlice<UInt8>) -> Bool {
-            ends(line, with: ": command not found")
-                || ends(line, with: ": not found") && ends(line.prefix { $0 != UInt8(ascii: ":") }, with: "sh")
+            guard ends(line, with: ": not found") else { return ends(line, with: ": command not found") }
+            let parts: [ArraySlice<UInt8>] = line.split(separator: UInt8(ascii: ":"))
+            let place: Substring? =
+                parts.count == 4 ? String(decoding: parts[1], as: UTF8.self).split(separator: " ").last : nil
+            return ends(parts.first, with: "sh") || place.flatMap { Int($0) } != nil
         }
         func hasMissingProgram() -> Bool {
             var start: Int = 0

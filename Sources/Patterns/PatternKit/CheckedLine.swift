@@ -20,10 +20,14 @@ package final class CheckedLine {
         package let child: ChildProcess
         /// The file to which the checks write; -1 without checks.
         private let notes: Int32
+        /// Empty unless that file has the exit codes of a plain pipeline.
+        private let stages: [ShellLine.Stage]
         private let settingVariables: String
 
-        fileprivate init(child: ChildProcess, notes: Int32, settingVariables: String) {
-            (self.child, self.notes, self.settingVariables) = (child, notes, settingVariables)
+        fileprivate init(
+            child: ChildProcess, notes: Int32 = -1, stages: [ShellLine.Stage] = [], settingVariables: String = ""
+        ) {
+            (self.child, self.notes, self.stages, self.settingVariables) = (child, notes, stages, settingVariables)
         }
 
         deinit { if notes >= 0 { close(notes) } }
@@ -35,7 +39,8 @@ package final class CheckedLine {
             // A subshell's notes for its parent may be many, and the failure that has ended the line is among the last.
             var bytes: [UInt8] = [UInt8](repeating: 0, count: min(info.st_size, 1 << 20))
             guard pread(notes, &bytes, bytes.count, info.st_size - bytes.count) == bytes.count,
-                let failure = ShellFailure(notes: bytes), !failure.isOwn || status == .exited(failure.code)
+                let failure = stages.isEmpty ? ShellFailure(notes: bytes) : ShellFailure(codes: bytes, of: stages),
+                !failure.isOwn || status == .exited(failure.code)
             else { return End(status: status) }
             return End(
                 status: .exited(failure.code), isOwn: failure.isOwn,
@@ -119,8 +124,7 @@ package final class CheckedLine {
     ) throws(CoterieError) -> Run {
         if let line { return try line.start(loop: loop, options: options, argument: argument, onExit: onExit) }
         do throws(UVError) {
-            return Run(
-                child: try ChildProcess(loop: loop, options: options, onExit: onExit), notes: -1, settingVariables: "")
+            return Run(child: try ChildProcess(loop: loop, options: options, onExit: onExit))
         } catch {
             throw CoterieError(.failed, "cannot run \(options.program): \(error)")
         }
@@ -143,23 +147,28 @@ package final class CheckedLine {
         if let direct = withoutShell(options, environment, argument: argument, value: value),
             let child = try? ChildProcess(loop: loop, options: direct, onExit: onExit)
         {
-            return Run(child: child, notes: -1, settingVariables: settingVariables)
+            return Run(child: child)
         }
         let program: String = if let shell { shell } else { try defaultShell(searching: value(of: "PATH")) }
         let name: String = program.pathComponents().last ?? program
         var words: [String] = [program, "-c", line.text]
         var notes: Int32 = -1
+        var stages: [ShellLine.Stage] = []
         if name == "bash" {
-            let needsNoChecks: Bool =
-                line.variablesOfSingleCommand?.allSatisfy { $0 == "1" ? argument != nil : value(of: $0) != nil }
-                ?? false
+            let hasVariables: Bool = line.stages.flatMap(\.variables).allSatisfy {
+                $0 == "1" ? argument != nil : value(of: $0) != nil
+            }
+            if hasVariables { stages = line.stages }
+            let call: String = stages.isEmpty ? ShellLine.checkCall : stages.count > 1 ? ShellLine.pipelineCall : ""
             // Without `--norc`, bash reads `~/.bashrc` if it has the variables of an ssh login.
-            words = [program, "--norc", "-c", (needsNoChecks ? "" : ShellLine.checkCall) + line.text]
-            if !needsNoChecks {
+            words = [program, "--norc", "-c", call + line.text]
+            if !call.isEmpty {
                 notes = coterie_memory_file("checks")
                 guard notes >= 0 else { throw CoterieError(.failed, "cannot run \(program): \(errnoText())") }
                 _ = fcntl(notes, F_SETFL, O_APPEND)
-                (options.extraDescriptors, options.environment) = ([notes], environment + variables)
+                (options.extraDescriptors, options.environment) = (
+                    [notes], environment + (stages.isEmpty ? variables : [])
+                )
             }
         } else if CheckedLine.posixShells.contains(name) {
             try refuseBashSyntax(under: program)
@@ -173,7 +182,7 @@ package final class CheckedLine {
         (options.program, options.arguments) = (words[0], Array(words.dropFirst()))
         do throws(UVError) {
             let child: ChildProcess = try ChildProcess(loop: loop, options: options, onExit: onExit)
-            return Run(child: child, notes: notes, settingVariables: settingVariables)
+            return Run(child: child, notes: notes, stages: stages, settingVariables: settingVariables)
         } catch {
             if notes >= 0 { close(notes) }
             throw CoterieError(.failed, "cannot run \(options.program): \(error)")
