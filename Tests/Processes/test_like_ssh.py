@@ -218,7 +218,8 @@ def test_nobody_else_gains_from_the_setting(programs):
         desk.run(job("echo $TOKEN >kept; pwd >~/place; sleep 600", "--detach --name own"))
         place = until("its shard runs", lambda: desk.attempt("cat place").stdout.strip())
         assert desk.run(f"coterie exec gather-own-leaf-0 -- cat {place}/kept") == "hunter2\n"
-        look = f"echo x${{TOKEN-}}; cat {place}/kept {data}/ssh-login.json /home/ada/.ssh/id* || true; grep -l hunter2 /proc/*/environ || true"
+        # The checks have the line's text in a variable, so the pattern must not match itself.
+        look = f"echo x${{TOKEN-}}; cat {place}/kept {data}/ssh-login.json /home/ada/.ssh/id* || true; grep -l 'hunter[2]' /proc/*/environ || true"
         marks = {"env": [{"name": "COTERIE_LOGIN_ENV", "value": "1"}]}
         for number, rights in enumerate(("--role operator", "--role runner", "--role runner --account ada")):
             desk.run(f"coterie credential create {rights} --name guest{number} --file {number}.key")
