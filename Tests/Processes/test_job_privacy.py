@@ -150,7 +150,7 @@ def test_variables_are_sealed_from_every_client(new_cluster):
 
 def cached(client, name, value):
     """The job's output, which differs with each run, and the number of reused results."""
-    output = client.run("scatter", "--cache", "--name", name, "--index", "1", "--env", f"WORD={value}", "--leaf", f"{SHOUT}; date +%N")
+    output = client.run("scatter", "--no-strict", "--cache", "--name", name, "--index", "1", "--env", f"WORD={value}", "--leaf", f"{SHOUT}; date +%N")
     assert output.startswith(value.upper() + "\n")
     return output, client.json("gather", "show", name)["reused"]
 
