@@ -5,13 +5,13 @@ import json
 import pytest
 from cluster import TIMEOUT, until
 
-#: The failures on n1 begin once another node runs a shard, however slowly the leaves start.
+#: The failures on n1 begin once another node runs a shard, however slowly the leaves start. Each node's leaves have their own user.
 FAILS_ON_N1 = """
 if [ $COTERIE_NODE = n1 ]; then
     until [ -e /var/board/began ]; do sleep 0.05; done
     echo "No module named 'model'" >&2; exit 1
 fi
-touch /var/board/began
+touch /var/board/began 2>/dev/null || [ -e /var/board/began ]
 """
 WORK = "until [ -e /var/board/go ]; do sleep 0.05; done; echo $COTERIE_SHARD"
 ERROR = "exit code 1: No module named 'model'"
