@@ -5,7 +5,7 @@ import json
 import pytest
 from cluster import TIMEOUT, until
 
-#: The failures on n1 begin once another node runs a shard, however slowly the leaves start. Each node's leaves have their own user.
+#: The failures on n1 begin once another node runs a shard, however slowly the leaves start. Only the leaf that has made the mark may touch it.
 FAILS_ON_N1 = """
 if [ $COTERIE_NODE = n1 ]; then
     until [ -e /var/board/began ]; do sleep 0.05; done

@@ -312,7 +312,7 @@ def test_an_unfit_node_is_left_out(new_cluster):
             leaf = f"{check}; until [ -e /var/board/tried ]; do sleep 0.05; done; sleep 0.2; {SQUARES[3]}"
             return client.attempt(*SQUARES[:3], leaf, "--template", "leaf.json", *flags, stdin=NUMBERS)
 
-        on_n1 = "[ $COTERIE_NODE != n1 ] || {{ touch /var/board/tried; {}; }}".format
+        on_n1 = "[ $COTERIE_NODE != n1 ] || {{ touch /var/board/tried 2>/dev/null || [ -e /var/board/tried ]; {}; }}".format
         for flags in ([], ["--parallel", "6"]):
             done = with_unfit_node(*flags, check=on_n1("exec no-such-program"))
             assert (ends(done, 0, "node n1 was left out", "exit code 127"), done.stderr.count("warning")) == (SQUARED, 1)
