@@ -25,14 +25,13 @@ extension PodSpec {
     /// so not the values of Secrets and ConfigMaps. Nil if the leaf pod was not made from a template, which shows in
     /// its having no environment variables.
     public var templateChecksum: String? {
-        // The cluster adds the image, this annotation and this variable, so a client's copy of the pod lacks them.
+        // The cluster adds the image, this annotation and these variables, so a client's copy of the pod lacks them.
         var pod: PodSpec = self
         pod.workerImage = nil
         let annotations: [String: String] = annotations.filter { $0.key != PodSpec.guestAnnotation }
-        for i in containers.indices { pod.containers[i].environment.removeAll { $0.name == PodSpec.loginVariable } }
-        for i in initContainers.indices {
-            pod.initContainers[i].environment.removeAll { $0.name == PodSpec.loginVariable }
-        }
+        let added: [String] = [PodSpec.loginVariable, ContainerSpec.shellVariable]
+        for i in containers.indices { pod.containers[i].environment.removeAll { added.contains($0.name) } }
+        for i in initContainers.indices { pod.initContainers[i].environment.removeAll { added.contains($0.name) } }
         guard pod.containers.contains(where: { !$0.environment.isEmpty }) else { return nil }
         let shown: JSONValue = [JSONValue(labels), JSONValue(annotations), pod.document(withDefaults: false)]
         return String(CRC32C.checksum(shown.utf8), radix: 16)

@@ -16,6 +16,7 @@ final class HeldAnswers {
     )
     /// Another shard is unlikely if those after this leaf's latest fit into so many windows, which other leaves hold.
     private static let lastWindows: Int = 8
+    private static let longestPause: TimeSpan = .seconds(10)
     private static let defaultExitTimeout: TimeSpan = .seconds(600)
 
     var onConfirm: ((ShardTask) -> Void)?
@@ -178,8 +179,10 @@ final class HeldAnswers {
         guard let total = tasks.last?.order.total else { return HeldAnswers.idleTime.open }
         let isAlone: Bool = spec.parallel == 1 && !spec.sharesSlots
         let isLast: Bool = total - 1 - highestShard <= (isAlone ? 0 : HeldAnswers.lastWindows * window)
-        return isLast && startTime ?? .zero < HeldAnswers.idleTime.known
-            ? HeldAnswers.idleTime.last : HeldAnswers.idleTime.known
+        let start: TimeSpan = startTime ?? .zero
+        // In the middle of a job, a pause is more likely than the end, and must not make a slow program start again.
+        guard isLast else { return max(HeldAnswers.idleTime.known, min(start, HeldAnswers.longestPause)) }
+        return start < HeldAnswers.idleTime.known ? HeldAnswers.idleTime.last : HeldAnswers.idleTime.known
     }
 
     private func markUnchecked(_ unchecked: [ShardTask]) {
