@@ -186,10 +186,11 @@ enum CheckScript {
         # Judges the stages of the last pipeline, except its last one. Arguments: PIPESTATUS.
         __coterie_judge_stages() {
             local __index __place __names=() __shapes=() __simple=${#__coterie_stages[@]} __name __status __is_shifted=
-            [[ $# -gt 1 && $__coterie_marks != *[tb]* ]] || return 0
+            [[ $# -gt 1 ]] || return 0
             # The codes stay until a command has ended, so they may be those of a pipeline that has been judged.
-            [[ $* != "${__coterie_judged-}" || $__simple != 0 ]] || return 0
+            [[ $* != "${__coterie_judged-}" || $__simple != 0 && $BASHPID == "$__coterie_shell" ]] || return 0
             __coterie_judged=("$*")
+            [[ $__coterie_marks != *[tb]* ]] || return 0
             # bash does not report a compound stage here. The simple stages after one are counted from the end.
             [[ ${__coterie_shapes[0]-} != *c* || $__simple == "$#" ]] || __is_shifted=1
             for ((__index = 0; __index < __simple; __index++)); do

@@ -12,7 +12,7 @@ struct CommandFacts {
         case background = "b"
         /// Its list goes on with `|| true`.
         case tolerated = "t"
-        /// It stands before `&&` in a list that nothing tests.
+        /// Nothing tests it, but bash reports no failure, because it stands before `&&` or in something that does.
         case chained = "n"
         case callsOwnFunction = "f"
         /// It has no program, so its exit code is that of a substitution.
@@ -44,9 +44,11 @@ struct CommandFacts {
         functions = all.filter { $0.end == "()" }.compactMap { $0.words.last?.string }
         // A watched stage may get another exit code, which only these two can show.
         let watches: Bool = !line.contains("PIPESTATUS") && !line.contains("pipefail")
+        let chained: [Set<Int>] = AndChains.members(of: scanner.lists)
         for (offset, list) in scanner.lists.enumerated() {
             for (index, command) in list.enumerated() where command.isSimple && command.end != "()" {
                 var entry: Entry = Entry(marks: marks(at: index, of: list), variables: Set(command.neededVariables))
+                if chained[offset].contains(index) { entry.marks.insert(.chained) }
                 if watches, command.isPiped, let word = command.call.first,
                     !word.text.contains(where: "(`".utf8.contains),
                     !command.isBuiltIn,
@@ -78,36 +80,21 @@ struct CommandFacts {
     }
 
     private func marks(at index: Int, of list: [ShellScanner.Command]) -> Set<Mark> {
-        func continues(_ command: ShellScanner.Command) -> Bool {
-            command.isPiped || ["&&", "||", "("].contains(command.end)
-        }
         let command: ShellScanner.Command = list[index]
-        let start: Int = list[..<index].lastIndex { !continues($0) }.map { $0 + 1 } ?? 0
-        let end: Int = list[index...].firstIndex { !continues($0) } ?? list.count - 1
+        let end: Int = list[index...].firstIndex { !$0.continuesList } ?? list.count - 1
         let lastStage: Int = list[index...].firstIndex { !$0.isPiped } ?? end
-        let later: ArraySlice<ShellScanner.Command> = list[(index + 1)..<(end + 1)]
         var marks: Set<Mark> = []
         if command.answers { marks.insert(.answers) }
         if command.call.isEmpty || command.name.hasPrefix("$(") { marks.insert(.onlyAssigns) }
         if functions.contains(command.name) { marks.insert(.callsOwnFunction) }
-        if command.isPiped { marks.insert(later.first?.opensCompound == true ? .pipesToCompound : .pipesToSimple) }
+        if command.isPiped {
+            marks.insert(list.dropFirst(index + 1).first?.opensCompound == true ? .pipesToCompound : .pipesToSimple)
+        }
         if index > 0, list[index - 1].isPiped, !command.opensCompound { marks.insert(.readsPipe) }
         if list[lastStage].end == "&", lastStage == end { marks.insert(.background) }
         if (index..<end).contains(where: { list[$0].end == "||" && ["true", ":"].contains(list[$0 + 1].name) }) {
             marks.insert(.tolerated)
         }
-        guard command.end == "&&", let next = later.first else { return marks }
-        let after: [String] = list.dropFirst(end + 1).first?.keywords ?? []
-        let isTested: Bool =
-            list[start].keywords.contains(where: ["if", "elif", "while", "until", "!"].contains)
-            || ["then", "do", "}"].contains(after.first ?? "")
-            || later.contains { $0.end == "||" || !$0.keywords.isEmpty || $0.name == "for" }
-        // As in `curl … && break` and `docker info > /dev/null && …`.
-        let isQuestion: Bool =
-            ["break", "continue", "exit", "return"].contains(next.name)
-            || ["[", "[[", "test", "(("].contains(command.name)
-            || command.words.contains { $0.string == "/dev/null" || $0.string == "--quiet" }
-        if !isTested, !isQuestion { marks.insert(.chained) }
         return marks
     }
 }

@@ -73,6 +73,7 @@ extension ShellScanner.Command {
     }
 
     var isPiped: Bool { end == "|" || end == "|&" }
+    var continuesList: Bool { isPiped || ["&&", "||", "("].contains(end) }
     /// False for what follows a subshell or the keyword that ends a loop, a condition or a group.
     var isSimple: Bool { !words.allSatisfy(\.isRedirection) }
     /// Whether a compound command begins here.

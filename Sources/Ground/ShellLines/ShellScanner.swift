@@ -19,6 +19,8 @@ struct ShellScanner {
         var text: ArraySlice<UInt8> = []
         /// Like ``ShellScanner/expansions``, without those of the commands in its substitutions.
         var expansions: [[UInt8]] = []
+        /// The indices in ``ShellScanner/lists`` of its substitutions, and of a subshell that it follows.
+        var inner: [Int] = []
         /// The operator that follows it: `;` also for a line break, `(` before a subshell, `()` after a function's name,
         /// and nothing at the end of a list.
         var end: String = ""
@@ -48,6 +50,7 @@ struct ShellScanner {
     private var at = 0
     /// The expansions of the command that is being scanned.
     private var found: [[UInt8]] = []
+    private var foundLists: [Int] = []
 
     init(_ line: String) {
         bytes = Array(line.utf8)
@@ -59,6 +62,7 @@ struct ShellScanner {
     private mutating func scanCommands(until end: UInt8?, depth: Int) {
         guard depth < ShellScanner.depthLimit else { return at = bytes.count }
         let outer: [[UInt8]] = exchange(&found, with: [])
+        let outerLists: [Int] = exchange(&foundLists, with: [])
         var list: [Command] = []
         var command: Command = Command()
         var redirection: String?
@@ -69,6 +73,7 @@ struct ShellScanner {
             (command.text, command.expansions, command.end) = (
                 bytes[(start ?? position)..<position], expansions, separator
             )
+            command.inner = exchange(&foundLists, with: [])
             // A line break after an operator only continues the list, but one after a subshell ends its command.
             let isBlank: Bool = command.text.isEmpty && command.keywords.isEmpty && list.last?.end != "("
             if !isBlank || separator == "(" { list.append(command) }
@@ -117,6 +122,7 @@ struct ShellScanner {
         }
         finish(with: "", at: min(at, bytes.count), expansions: exchange(&found, with: outer))
         at = min(at + 1, bytes.count)
+        foundLists = outerLists + [lists.count]
         lists.append(list)
     }
 
