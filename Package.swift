@@ -359,7 +359,8 @@ let tests = [
         "Tests/Jobs",
         [
             .testTarget(name: "JobFilesTests", dependencies: ["Model", "Wire", "ScatterCore", "JobFiles"]),
-            .testTarget(name: "ScatterCoreTests", dependencies: ["Model", "Wire", "ShellLines", "ScatterCore", "ScatterJobs"]),
+            .testTarget(
+                name: "ScatterCoreTests", dependencies: ["Model", "Wire", "ShellLines", "ScatterCore", "ScatterJobs"]),
         ]),
     inFolder(
         "Tests/Programs",

@@ -103,7 +103,8 @@ def test_the_option_leaves_a_commands_buffers_alone(new_cluster):
     program = """import signal
 signal.signal(signal.SIGALRM, lambda *_: None)
 signal.setitimer(signal.ITIMER_REAL, 0.01, 0.01)
-print("line\\n" * 1_000_000, end="")"""
+print("line\\n" * 1_000_000, end="", flush=True)
+signal.setitimer(signal.ITIMER_REAL, 0)"""
     leaf = """python3 -c "$PROGRAM" | (sleep 0.5; wc -l); env | cut -d= -f1 | grep -vx PYTHONPATH | sort"""
     with new_cluster(1) as cluster:
         without = cluster.client().run("scatter", "--index=1", f"--env=PROGRAM={program}", "--leaf", leaf)

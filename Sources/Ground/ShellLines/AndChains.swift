@@ -35,7 +35,7 @@ enum AndChains {
     }
 
     /// Where the compound command begins that ends at this index. Nil if none ends there.
-    private static func opener(of index: Int, in list: [ShellScanner.Command]) -> Int? {
+    static func opener(of index: Int, in list: [ShellScanner.Command]) -> Int? {
         guard list[index].keywords.contains(where: closers.contains) else { return nil }
         var depth: Int = 0
         return (0...index).reversed().first { position in

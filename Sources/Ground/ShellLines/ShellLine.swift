@@ -56,6 +56,9 @@ public struct ShellLine: Sendable {
         posixChecks = mayTolerateFailures || scanner.lists.count > 1 ? "" : ShellLine.posixChecks(for: commands)
     }
 
+    /// Whether the subshells that the line leaves in the background cannot print to standard output.
+    public var hasSilentBackground: Bool { SilentBackground.holds(for: scanner) }
+
     /// The program and its arguments, if the line needs no shell.
     public func words(argument: String?) -> [String]? {
         guard let plainWords, case let words = plainWords.compactMap({ $0 ?? argument }),

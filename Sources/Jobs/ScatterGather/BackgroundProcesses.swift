@@ -25,10 +25,11 @@ struct BackgroundProcesses {
     /// The directories whose files go with the attempt, unless they are in ``kept``.
     private let discarded: [String]
     private let results: String?
+    private let line: CheckedLine?
 
     /// - Parameter results: the directory `$COTERIE_OUT`. Nil for a setup, all of whose files are its result.
-    init(results: String?, directory: String, scratch: String) {
-        self.results = results
+    init(results: String?, directory: String, scratch: String, line: CheckedLine?) {
+        (self.results, self.line) = (results, line)
         kept = [results, environmentVariable("COTERIE_HERE")].compactMap { $0.flatMap(realPath) }
         let temporary: [String] = [directory, scratch] + BackgroundProcesses.temporaryFolders
         discarded = results == nil ? ["/dev", "/proc"] : temporary.compactMap(realPath)
@@ -45,14 +46,17 @@ struct BackgroundProcesses {
     /// - Parameter output: this process's end of the command's standard output; nil once all writers have closed it.
     func inspect(_ processes: [Int32], output: Int32?) -> Finding {
         let pipe: String? = output.flatMap { ProcessTree.file(of: getpid(), descriptor: $0) }
+        let silent: [Int32] = processes.filter { id in
+            isSilent(id) && ProcessTree.openFiles(of: id).contains { $0 == pipe }
+        }
         for id in processes {
-            guard let what = result(heldBy: id, pipe: pipe) else { continue }
+            guard let what = result(heldBy: id, pipe: silent.contains(id) ? nil : pipe) else { continue }
             let name: [UInt8] = readPrefix(ofFile: "/proc/\(id)/comm", limit: 64).filter { $0 != 10 }
             return .holding(name.isEmpty ? what : "(\(String(decoding: name, as: UTF8.self))) \(what)")
         }
         // The pipe also shows a writer that /proc hides, or that has started since the list was made. A setup's daemon
         // may keep it.
-        if results != nil, let output, BackgroundProcesses.hasWriter(output) {
+        if results != nil, silent.isEmpty, let output, BackgroundProcesses.hasWriter(output) {
             return .holding("had standard output open")
         }
         // A process that has ended since the list was made may have left a child.
@@ -66,6 +70,18 @@ struct BackgroundProcesses {
     static func hasWriter(_ pipe: Int32) -> Bool {
         var state = pollfd(fd: pipe, events: 0, revents: 0)
         return poll(&state, 1, 0) >= 0 && state.revents & Int16(POLLHUP) == 0
+    }
+
+    private func arguments(of id: Int32) -> [String] {
+        readPrefix(ofFile: "/proc/\(id)/cmdline", limit: 256 << 10).split(separator: 0).map {
+            String(decoding: $0, as: UTF8.self)
+        }
+    }
+
+    /// Whether the process will never print, like those of a watchdog.
+    private func isSilent(_ id: Int32) -> Bool {
+        let words: [String] = arguments(of: id)
+        return words.first?.pathComponents().last == "sleep" || line?.isSilentSubshell(words) == true
     }
 
     private func result(heldBy id: Int32, pipe: String?) -> String? {
@@ -84,9 +100,7 @@ struct BackgroundProcesses {
             }
         }
         guard let results else { return nil }
-        let words: [String] = readPrefix(ofFile: "/proc/\(id)/cmdline", limit: 256 << 10).split(separator: 0).map {
-            String(decoding: $0, as: UTF8.self)
-        }
+        let words: [String] = arguments(of: id)
         let isInside: Bool = realPath("/proc/\(id)/cwd").map { isWithin($0, [realPath(results) ?? results]) } ?? false
         let namesResults: Bool = words.contains { $0.contains(results) || BackgroundProcesses.mayDeferResult($0) }
         return isInside || namesResults ? "was working on $\(BackgroundProcesses.outputVariable)" : nil

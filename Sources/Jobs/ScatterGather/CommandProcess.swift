@@ -260,7 +260,7 @@ final class CommandProcess {
     /// Whether the processes that the command has left deserve more time. Notes what killing them now would lose.
     private func awaitsBackground() -> Bool {
         guard rules == .checked else { return hasBackground }
-        let background = BackgroundProcesses(results: results, directory: directory, scratch: scratch)
+        let background = BackgroundProcesses(results: results, directory: directory, scratch: scratch, line: line)
         let finding: BackgroundProcesses.Finding = background.inspect(
             tree(withDaemons: false)?.members() ?? [], output: child?.output?.descriptor)
         lostResult = if case .holding(let what) = finding { background.failure(holding: what) } else { nil }

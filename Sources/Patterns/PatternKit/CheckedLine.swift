@@ -99,6 +99,11 @@ package final class CheckedLine {
     /// See ``ShellLine/mayTolerateFailures``.
     package var mayTolerateFailures: Bool { line.mayTolerateFailures }
 
+    /// Whether a process with these arguments is a subshell of this line that prints nothing.
+    package func isSilentSubshell(_ arguments: [String]) -> Bool {
+        arguments.contains(ShellLine.checkCall + line.text) && line.hasSilentBackground
+    }
+
     /// The path of bash, if this machine or image has it.
     package static func bash(searching path: String? = environmentVariable("PATH")) -> String? {
         find("bash", in: "/bin:/usr/bin:" + (path ?? ""))
