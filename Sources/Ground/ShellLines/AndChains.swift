@@ -57,9 +57,11 @@ enum AndChains {
         if list[index...end].contains(where: { $0.end == "||" || $0.end == "&" }) { return true }
         guard command.end == "&&", index < end else { return false }
         // As in `curl … && break` and `docker info > /dev/null && …`.
-        let targets: [String] = command.words.filter(\.isRedirection).map(\.string).filter { Int($0) == nil }
+        let discardsOutput: Bool = zip(command.words, command.words.dropFirst()).contains { before, word in
+            word.isRedirection && word.string == "/dev/null" && !(before.isRedirection && before.string == "2")
+        }
         return after == "}" || list[(index + 1)...end].contains { !$0.keywords.isEmpty || $0.name == "for" }
             || ["break", "continue", "exit", "return"].contains(list[index + 1].name)
-            || Set(targets) == ["/dev/null"] || command.words.contains { $0.string == "--quiet" }
+            || discardsOutput
     }
 }

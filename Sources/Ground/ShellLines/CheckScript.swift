@@ -162,10 +162,10 @@ enum CheckScript {
             return $__found
         }
 
-        # Whether exit code $1 of a command with the marks $2 is no failure.
+        # Whether exit code $1 of a command with the marks $2 is no failure. An early stage has a reader of its own.
         __coterie_excuses() {
             [[ $1 == @(0|141|-1) || $2 == *t* || $1 == 1 && $2 == *a* || ${__coterie_has_killed-} && $1 == @(129|130|137|143) ]] ||
-                { [[ $BASHPID != "$$" ]] && __coterie_reader_has_left; }
+                { [[ $BASHPID != "$$" && ${3-} != early ]] && __coterie_reader_has_left; }
         }
 
         # Sets __name and __status if the last failure counts.
@@ -200,7 +200,7 @@ enum CheckScript {
             done
             for ((__index = 0; $# > 1; __index++)); do
                 __name=${__names[__index]-stage $((__index + 1)) of a pipeline}
-                if ! __coterie_excuses "$1" "${__shapes[__index]-}"; then
+                if ! __coterie_excuses "$1" "${__shapes[__index]-}" early; then
                     if [[ ${__shapes[__index]-f} != *f* ]] || __coterie_find_note "$1" $((__coterie_count - __simple)) || [[ $1 != 1 ]]; then
                         __coterie_fail "$1" "$__name"
                     fi
@@ -286,9 +286,9 @@ enum CheckScript {
             if [[ $1 != "$__coterie_failed" && ($BASHPID == "$$" || $1 == 0) ]]; then __coterie_judge_last "$@"; fi
             if [[ $BASHPID == "$$" ]]; then
                 for __id in ${__coterie_loops[@]+"${__coterie_loops[@]}"}; do [[ -z $__id || -v $__id ]] || __coterie_lacks "$__id"; done
-                if [[ $1 == "$__coterie_failed" && $__coterie_count -gt 1 && $__last != exit* ]]; then
-                    __coterie_counts
-                    __coterie_note own "$1" "$__name"
+                if [[ $1 == "$__coterie_failed" && $__coterie_count -gt 1 && $__last != exit* && ! -o pipefail ]]; then
+                    # After an answer, the advice to add `|| true` would also hide the failures of earlier stages.
+                    __coterie_counts && __coterie_note own "$1" "$__name"
                 fi
             elif [[ $1 != 0 ]]; then
                 local __is_untested=$__coterie_failed
@@ -367,8 +367,8 @@ enum CheckScript {
             local __status=0
             command "$@" || __status=$?
             [[ $__status == 0 ]] || ! __coterie_reader_has_left || return 141
-            # No shell gets the exit codes of the early stages of a background job.
-            if [[ $__coterie_marks == *b* && -z $__coterie_line_waits$__coterie_line_kills ]]; then
+            # No shell gets the exit codes of the early stages of a background job, or of those with the mark "u".
+            if [[ $__coterie_marks == *u* || $__coterie_marks == *b* && -z $__coterie_line_waits$__coterie_line_kills ]]; then
                 __coterie_excuses "$__status" "$__coterie_marks" || __coterie_fail "$__status" "${__coterie_ran[__coterie_count & 15]}"
             fi
             return $__status

@@ -14,6 +14,8 @@ struct CommandFacts {
         case tolerated = "t"
         /// Nothing tests it, but bash reports no failure, because it stands before `&&` or in something that does.
         case chained = "n"
+        /// It is an early stage in a `for`, `if` or `case` that runs in a subshell, where no trap follows the last pipeline.
+        case unseen = "u"
         case callsOwnFunction = "f"
         /// It has no program, so its exit code is that of a substitution.
         case onlyAssigns = "="
@@ -46,13 +48,16 @@ struct CommandFacts {
         let watches: Bool = !line.contains("PIPESTATUS") && !line.contains("pipefail")
         let chained: [Set<Int>] = AndChains.members(of: scanner.lists)
         for (offset, list) in scanner.lists.enumerated() {
+            let unseen: [Range<Int>] = CommandFacts.compoundsWithoutTrap(in: list)
             for (index, command) in list.enumerated() where command.isSimple && command.end != "()" {
                 var entry: Entry = Entry(marks: marks(at: index, of: list), variables: Set(command.neededVariables))
                 if chained[offset].contains(index) { entry.marks.insert(.chained) }
+                if command.isPiped, unseen.contains(where: { $0.contains(index) }) { entry.marks.insert(.unseen) }
                 if watches, command.isPiped, let word = command.call.first,
                     !word.text.contains(where: "(`".utf8.contains),
                     !command.isBuiltIn,
-                    entry.marks.contains(.background) || !CommandFacts.endedBySignal.contains(command.name)
+                    !entry.marks.isDisjoint(with: [.background, .unseen])
+                        || !CommandFacts.endedBySignal.contains(command.name)
                 {
                     entry.watched = word.string
                 }
@@ -79,6 +84,17 @@ struct CommandFacts {
         }
     }
 
+    /// bash runs no EXIT trap for a loop or condition that is a stage or in the background. A `while` ends with its test.
+    private static func compoundsWithoutTrap(in list: [ShellScanner.Command]) -> [Range<Int>] {
+        list.indices.compactMap { end in
+            guard let start = AndChains.opener(of: end, in: list), list[end].keywords.last != "}",
+                list[start].keywords.last != "while",
+                list[end].isPiped || list[end].end == "&" || start > 0 && list[start - 1].isPiped
+            else { return nil }
+            return start..<end
+        }
+    }
+
     private func marks(at index: Int, of list: [ShellScanner.Command]) -> Set<Mark> {
         let command: ShellScanner.Command = list[index]
         let end: Int = list[index...].firstIndex { !$0.continuesList } ?? list.count - 1
@@ -92,7 +108,9 @@ struct CommandFacts {
         }
         if index > 0, list[index - 1].isPiped, !command.opensCompound { marks.insert(.readsPipe) }
         if list[lastStage].end == "&", lastStage == end { marks.insert(.background) }
-        if (index..<end).contains(where: { list[$0].end == "||" && ["true", ":"].contains(list[$0 + 1].name) }) {
+        // The `|| true` of `a | { b || true; }` is not about `a`.
+        let level: Int = list[(index + 1)..<(end + 1)].firstIndex { !$0.keywords.isEmpty } ?? end
+        if (index..<level).contains(where: { list[$0].end == "||" && ["true", ":"].contains(list[$0 + 1].name) }) {
             marks.insert(.tolerated)
         }
         return marks

@@ -36,7 +36,7 @@ public struct ShellFailure: Equatable, Sendable {
         guard codes.count == stages.count else { return nil }
         let failed: Int? = codes.indices.first { index in
             let isExcused: Bool = codes[index] == 141 || codes[index] == 1 && stages[index].answers
-            return codes[index] != 0 && (!isExcused || index == codes.count - 1)
+            return codes[index] != 0 && !isExcused
         }
         guard let failed else { return nil }
         self.init(kind: failed == codes.count - 1 ? .own : .failed, code: codes[failed], subject: stages[failed].text)

@@ -128,6 +128,9 @@ public final class JobFeeder {
         try sealSoon()
     }
 
+    /// Call this before the first bytes of input that comes from a file.
+    public func note(fileName: String) { sharder.note(fileName: fileName) }
+
     /// Changes the size of the shards that are cut from now on.
     package func resizeShards(to bytes: Int) { sharder.resize(to: UInt64(bytes)) }
 

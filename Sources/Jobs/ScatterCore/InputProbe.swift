@@ -55,6 +55,8 @@ struct InputProbe: Sendable {
         return other + 1 < end && end + 1 >= inputBytes ? .carriageReturns : nil
     }
 
+    mutating func expectTable() { table?.isNamedTable = true }
+
     /// - Parameter base: the position of `bytes` in the input.
     mutating func feed(_ bytes: UnsafeRawBufferPointer, base: UInt64) {
         if firstTerminator == nil { findFirstBreaks(in: bytes, base: base) }

@@ -55,6 +55,12 @@ public struct Sharder: Sendable {
         }
     }
 
+    /// Takes the name of the input's file into account. A table of words alone shows its header in no other way.
+    public mutating func note(fileName: String) {
+        let endings: ArraySlice<Substring> = fileName.lowercased().split(separator: ".").dropFirst().suffix(2)
+        if endings.contains("csv") || endings.contains("tsv") { probe.expectTable() }
+    }
+
     /// Changes the limit of a sharder that cuts by bytes. The open shard may already be larger.
     public mutating func resize(to bytes: UInt64) { if case .bytes = kind { kind = .bytes(bytes) } }
 

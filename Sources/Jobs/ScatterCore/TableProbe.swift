@@ -21,6 +21,9 @@ struct TableProbe: Sendable {
     /// The position of the first quoted cell with a line break.
     private(set) var multilineCell: UInt64?
 
+    /// Whether the file's name says that it is a table. A first row without digits then counts as its header.
+    var isNamedTable: Bool = false
+
     /// The first rows that are not blank; nil once they have been judged.
     private var sample: [Row]? = []
     private var layout: (delimiter: UInt8, columns: Int)?
@@ -110,6 +113,8 @@ struct TableProbe: Sendable {
         for row in rows { findMultilineCell(in: row) }
         if let layout, let index = HeaderRow.index(in: best, columns: layout.columns) {
             header = (rows[index].number, .delimited)
+        } else if isNamedTable, layout != nil, !rows[0].bytes.contains(where: { (48...57).contains($0) }) {
+            header = (rows[0].number, .delimited)
         } else if case let words = rows.map({ $0.bytes.split { $0 == 32 || $0 == 9 } }), HeaderRow.isFirst(of: words) {
             header = (rows[0].number, words[0].count == 1 ? .oneColumn : .spaced)
         }

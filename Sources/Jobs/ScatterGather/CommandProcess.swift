@@ -294,7 +294,8 @@ final class CommandProcess {
         if let advice = FailureAdvice.missingFunction(in: standardError) { notices.append(advice) }
         if let advice = FailureAdvice.hiddenFile(in: standardError) { notices.append(advice) }
         if status != .exited(0), let stage = shell?.failedStage(status) { notices.append(stage) }
-        if let notice = checked.notice { notices.append(notice) }
+        let isExcused: Bool = checked.isOwn && shell?.okExit.contains(status.shellCode) == true
+        if let notice = checked.notice, !isExcused { notices.append(notice) }
         if verdict == nil, status == .exited(0), let lostResult { verdict = .impossible(lostResult) }
         if killsBackground, shell?.isStrict == true, status == .exited(0) {
             verdict = .impossible(AttemptFacts.killedProcessesNotice)

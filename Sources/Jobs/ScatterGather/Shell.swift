@@ -12,7 +12,8 @@ struct Shell {
     /// The shell's name or path; nil for the default.
     private let choice: String?
     private let searchPath: String?
-    private let excusesCodes: Bool
+    /// The exit codes of the leaf that count as success.
+    let okExit: [Int32]
     let rules: JobChecks
     var isStrict: Bool { rules != .lenient }
     /// Only for ``JobChecks/pipefail``.
@@ -22,7 +23,7 @@ struct Shell {
     init(of spec: ScatterGatherSpec, rules: JobChecks, notesIn directory: String? = nil) {
         choice = spec.shell ?? (rules == .pipefail ? "bash" : nil)
         searchPath = spec.environment["PATH"]
-        excusesCodes = spec.okExit.contains { $0 != 0 }
+        okExit = spec.okExit
         self.rules = rules
         notes = rules == .pipefail ? directory.map(ShellNotes.init) : nil
     }
@@ -31,7 +32,7 @@ struct Shell {
     func line(for command: String) throws(CoterieError) -> CheckedLine? {
         guard rules == .checked else { return nil }
         return CheckedLine(
-            command, shell: choice == nil ? nil : try program(), excusesCodes: excusesCodes,
+            command, shell: choice == nil ? nil : try program(), excusesCodes: okExit.contains { $0 != 0 },
             settingVariables: "--env NAME=VALUE")
     }
 

@@ -274,6 +274,7 @@ extension ClusterAPI {
         case .later: break
         case .inline: try await feeder.write(whole: request.spec.input ?? [], for: request.spec)
         case .stream(let input):
+            if let name = input.localPath?.pathComponents().last { feeder.note(fileName: name) }
             var growth: ShardGrowth? = request.growth
             var askedAt: MonotonicTime = handle.loop.now
             while case let bytes = try await handle.loop.blocking({ input.nextBlob() }).get(), !bytes.isEmpty {

@@ -284,7 +284,7 @@ package final class StreamProcess {
             newline.withUnsafeBytes { received($0) }
         }
         child.error?.readRemaining { onStandardError?(Array($0)) }
-        if end.notice != nil { onStandardError?(end.noticeLine) }
+        if end.notice != nil, !end.isOwn { onStandardError?(end.noticeLine) }
         for stream in [child.input, child.output, child.error] { stream?.close() }
         isInputClosed = true
         let report: ((Exit) -> Void)? = onExit

@@ -5,7 +5,7 @@ import Model
 package struct StrictFlag: ParsableArguments {
     @Flag(
         inversion: .prefixedNo, exclusivity: .chooseLast,
-        help: "--no-strict: count only a line's own exit code, and trust that answers match their requests.")
+        help: "--no-strict: count only a line's own exit code, and run it under /bin/sh.")
     private var strict: Bool?
 
     package init() {}
