@@ -189,7 +189,7 @@ let programs = inFolder(
                 "CPlatform", "Model", "Wire", "Security", "EventLoop", "Transport", "Credentials", "Queues",
                 "Scheduling", "ScatterJobs", "Membership", "Consensus", "Journal", "Protocol", "NodeCore", "Client",
                 "Replicas", "Images", "Pods", "CentralLogs", "Sidecar", "ScatterClient", "ScatterCore", "JobStores",
-                "API", "NodeFiles", "NodePods", "PodCore", "NodeDocuments",
+                "API", "NodeFiles", "NodePods", "PodCore", "NodeDocuments", "PatternKit",
             ]),
         .target(
             name: "CommandKit",

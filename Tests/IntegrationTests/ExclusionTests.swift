@@ -14,7 +14,7 @@ extension Integration {
                 """
                 trap '' TERM; cd \(bench.directory); exec 9>lock; flock -n 9 && state=alone || state=overlap
                 setsid sleep 100 &
-                echo $state $COTERIE_LEASE$COTERIE_FENCING_TOKEN $$ >> starts; wait
+                echo $state ${COTERIE_LEASE-}${COTERIE_FENCING_TOKEN-} $$ >> starts; wait
                 """
             }
 

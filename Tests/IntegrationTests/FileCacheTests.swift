@@ -212,7 +212,7 @@ extension Integration {
                 try await check(
                     cluster,
                     #"""
-                    coterie scatter --name j --detach --index 1 --setup 'echo WARN >&2; sleep 1000 & true' --leaf 'sleep 1000' >/dev/null
+                    coterie scatter --no-strict --name j --detach --index 1 --setup 'echo WARN >&2; sleep 1000 & true' --leaf 'sleep 1000' >/dev/null
                     await '{ coterie logs gather-j-leaf-0 > log 2>&1 || true; }; grep -q "setup: .*killed" log'
                     grep -c 'setup: WARN' log; coterie gather cancel j >/dev/null 2>&1
                     """#, prints: "1\n")

@@ -14,12 +14,12 @@ public enum DirectShards {
     public static let numbers: ClosedRange<Int> = ScatterGatherSpec.shardLimit + 1...GatherProgress.shardLimit
 }
 
-extension ScatterGatherSpec {
+extension ScatterJob {
     /// Whether the job accepts direct shards. The options excluded here give guarantees that need a stored record of
     /// each shard.
     public var takesDirectShards: Bool {
-        streamFrames && sharder.fixedCount == nil && !shardsAreFiles && merge == nil && here == nil && !cache && !strict
-            && !failFast
+        spec.streamFrames && spec.sharder.fixedCount == nil && !spec.shardsAreFiles && spec.merge == nil
+            && spec.here == nil && !spec.cache && !spec.failFast && rules != .pipefail
     }
 }
 

@@ -41,6 +41,6 @@ package struct HelpSection {
 
     /// The spellings with which an entry begins, as in `-0, --null`.
     private static func names(in entry: String) -> [Substring] {
-        Array(entry.split { $0.isWhitespace || $0 == "," }.prefix { $0.hasPrefix("-") })
+        Array(entry.split { $0.isWhitespace || $0 == "," || $0 == "/" }.prefix { $0.hasPrefix("-") })
     }
 }

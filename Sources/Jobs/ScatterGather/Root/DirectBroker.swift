@@ -53,7 +53,7 @@ final class DirectBroker {
     func received(_ message: DirectMessage, from link: LeafLink) -> Bool {
         switch message {
         case .open(let key):
-            guard key == dispatcher.handle.job.key, dispatcher.handle.job.spec.takesDirectShards,
+            guard key == dispatcher.handle.job.key, dispatcher.handle.job.takesDirectShards,
                 clients[link.id] == nil
             else { return false }
             clients[link.id] = Client(link)

@@ -35,10 +35,9 @@ extension Call {
         guard !parameters.isSet("mine") || handle.job.owner == caller.owner else {
             throw CoterieError(.notAllowed, "gather \(name) was not created with this token")
         }
-        guard handle.job.spec.takesDirectShards, !handle.job.inputEnded, !handle.job.state.isTerminal else {
-            let remedy: String = handle.job.spec.strict ? ", or create the job with \"strict\": false" : ""
+        guard handle.job.takesDirectShards, !handle.job.inputEnded, !handle.job.state.isTerminal else {
             throw CoterieError(
-                .conflict, "gather \(name) takes no direct shards", hint: "append the shards instead" + remedy)
+                .conflict, "gather \(name) takes no direct shards", hint: "append the shards instead")
         }
         let channel = DirectChannel(handle)
         caller.channels[channel.id] = channel

@@ -50,6 +50,6 @@ def request_fields(options: WorkerOptions) -> dict[str, object]:
     keywords: dict[str, object] = {name: options.get(name) for name in ("image", "cpus", "memory", "copies", "copy_files")}
     fields = job_fields(keywords | {"on": options.get("on") or None, "parallel": options.get("max_workers")})
     here = options.get("here")
-    # A strict job would end idle workers with their state, and take no direct shards. Its checks are for shell lines, and calls raise.
+    # A strict job would end idle workers with their state. Its checks are for shell lines, and calls raise.
     fields["strict"] = False
     return fields | {"gpus": options.get("gpus") or None} | (_here.fields(here) if here else {})
