@@ -73,6 +73,8 @@ package struct ScatterCommand: ParsableCommand {
         let spec: ScatterGatherSpec = try options.spec(id: String(hexadecimal(.random(in: 0 ... .max)).prefix(10)))
         let id: String = spec.name
         if let why = ScatterPods.violation(id: id) { throw CoterieError(.badInput, "--name \(id): \(why)") }
+        // The event loop would take the place of a closed standard input, and be read as the job's input.
+        if fcntl(0, F_GETFD) < 0 { _ = open("/dev/null", O_RDONLY) }
         let command = UnsafeTransfer(self)
         let hasAnswered = Mutex(false)
         do {
