@@ -22,7 +22,7 @@ from cluster import ACCOUNT, ACCOUNT_KEY, SHARED, STREAM_PORTS, Refusal
 from http_client import HTTP, InlineHTTP
 from option_table import BY_NAME, DEFAULT_SHARDERS, Client, offers
 from settings import TEMPLATE
-from shell_steps import FAILURES, SOUND, SOUND_IN_BASH
+from shell_steps import ADVICE, FAILURES, SOUND, SOUND_IN_BASH
 
 CLIENTS = [CommandLine, Manifest, HTTP, InlineHTTP, Swift, Python]
 SCENARIO_SECONDS = 600
@@ -41,6 +41,13 @@ ROWS = [
     {"sample": "é", "note": "", "reads": "in/b.fq", "extra": ""},
     {"sample": "1e3", "note": "a,b", "reads": "in/a 1.fq", "extra": "more"},
 ]
+
+
+def failing(failures):
+    """A job with a shard for each failure, and one that succeeds."""
+    cases = "".join(f"{number}) {failure.text};; " for number, failure in enumerate(failures))
+    return Job(f"case $COTERIE_SHARD in {cases}esac; echo $COTERIE_SHARD", "index", len(failures) + 1, options={"retries": 0, "parallel": 1})
+
 
 SCENARIOS = {
     "defaults": Job("echo $COTERIE_SHARD", "index", 1),
@@ -96,10 +103,9 @@ SCENARIOS = {
     ),
     "cache": Job('read -r name; echo "$name" | tee "$COTERIE_OUT/$name"', "lines", 1, LINES, options={"cache": True}),
     "sound-steps": Job("; ".join(SOUND + SOUND_IN_BASH), "index", 1),
-    "hidden-failures": Job(
-        "case $COTERIE_SHARD in " + "".join(f"{number}) {failure.text};; " for number, failure in enumerate(FAILURES)) + "esac; echo $COTERIE_SHARD",
-        "index", len(FAILURES) + 1, options={"retries": 0, "parallel": 1},
-    ),
+    # The Swift client's error quotes only the first failure, so each remedy has a job of its own.
+    "hidden-failures": failing([failure for failure in FAILURES if failure.remedy == ADVICE]),
+    "unset-variables": failing([failure for failure in FAILURES if failure.remedy != ADVICE]),
     "no-sharder": Job("cat", "auto", None, LINES),
     "detach": Job("echo 1", "index", 1, options={"detach": True}),
     "propagate": Job("exit 65", "index", 1, options={"propagate": True}),
