@@ -54,13 +54,16 @@ enum AndChains {
         let keywords: ArraySlice<String> = list[start].keywords.dropLast(begin == start && begin != index ? 1 : 0)
         let after: String = list.dropFirst(end + 1).first?.keywords.first ?? ""
         if keywords.contains(where: conditions.contains) || after == "then" || after == "do" { return true }
-        if list[index...end].contains(where: { $0.end == "||" || $0.end == "&" }) { return true }
+        if list[index...end].contains(where: { $0.end == "||" || $0.end == "&" && $0.isSimple }) { return true }
         guard command.end == "&&", index < end else { return false }
         // As in `curl … && break` and `docker info > /dev/null && …`.
         let discardsOutput: Bool = zip(command.words, command.words.dropFirst()).contains { before, word in
             word.isRedirection && word.string == "/dev/null" && !(before.isRedirection && before.string == "2")
         }
-        return after == "}" || list[(index + 1)...end].contains { !$0.keywords.isEmpty || $0.name == "for" }
+        // The end of a function is tested wherever the function is called.
+        let group: Int? = after == "}" ? opener(of: end + 1, in: list) : nil
+        if let group, group > 0 && list[group - 1].end == "()" || isTested(end + 1, in: list) { return true }
+        return list[(index + 1)...end].contains { !$0.keywords.isEmpty || $0.name == "for" }
             || ["break", "continue", "exit", "return"].contains(list[index + 1].name)
             || discardsOutput
     }

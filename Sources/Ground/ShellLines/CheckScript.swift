@@ -38,6 +38,7 @@ enum CheckScript {
             __marks=${__coterie_facts[$__key]-?}
             __needs=${__marks#*:} __marks=${__marks%%:*}
             [[ $1 != @(\[\[|\(\()* ]] || __marks+=a
+            [[ $__marks != \? || $1 != +([[:word:]])=?(\")\$\(*\)?(\") ]] || __marks+==
         }
 
         __coterie_examine() {
@@ -80,14 +81,14 @@ enum CheckScript {
                 esac || __coterie_slow lacks "${__needs%% *}"
                 __needs=${__needs#* }
             done
-            if [[ $__marks == *[pPc]* ]]; then
+            if [[ $__marks == *[pPcC]* ]]; then
                 __coterie_stages+=("$BASH_COMMAND") __coterie_shapes+=("$__marks") __coterie_due=1
             fi
             if [[ $__marks == *[wb]* || $BASH_COMMAND == @(trap|exit|return|kill|pkill|killall)\ * ]]; then
                 __coterie_slow prepare
             elif [[ $__marks == *n* || $BASH_COMMAND == @(eval\ *|*=*[\(\`]*) && $BASH_COMMAND != *=\$\(\(*\)\) ]]; then
                 __coterie_due=1
-            elif [[ $__marks != *[pPc]* ]]; then
+            elif [[ $__marks != *[pPcC]* ]]; then
                 __coterie_plain[$BASHPID$3$BASH_COMMAND]=$__marks-
             fi
         }
@@ -192,7 +193,7 @@ enum CheckScript {
             __coterie_judged=("$*")
             [[ $__coterie_marks != *[tb]* ]] || return 0
             # bash does not report a compound stage here. The simple stages after one are counted from the end.
-            [[ ${__coterie_shapes[0]-} != *c* || $__simple == "$#" ]] || __is_shifted=1
+            [[ ${__coterie_shapes[0]-} != *[cC]* || $__simple == "$#" ]] || __is_shifted=1
             for ((__index = 0; __index < __simple; __index++)); do
                 __place=$((__is_shifted ? $# - __simple + __index : __index))
                 ((__place < 0)) || __names[__place]=${__coterie_stages[__index]} __shapes[__place]=${__coterie_shapes[__index]}
@@ -235,7 +236,7 @@ enum CheckScript {
                 __coterie_failed=("$1" "$__last" "$__coterie_marks" "$__last")
             fi
             if __coterie_counts; then
-                [[ $__coterie_marks != *[pPc]* && ! -o pipefail || $# == 2 || ${!#} != 0 ]] || return 0
+                [[ $__coterie_marks != *[pPcC]* && ! -o pipefail || $# == 2 || ${!#} != 0 ]] || return 0
                 __coterie_fail "$__status" "$__name"
             elif [[ $1${!#} == 00 && $__last == *=*[\(\`]* ]] && __coterie_find_note '*' "$__coterie_count" sure; then
                 # A command has the exit code of its last substitution at most.
@@ -361,10 +362,15 @@ enum CheckScript {
         }
 
         __coterie_stage() {
-            [[ $BASHPID != "$__coterie_shell" ]] || { command "$@"; return $?; }
+            local __status=0
+            if [[ $BASHPID == "$__coterie_shell" ]]; then
+                command "$@" || __status=$?
+                [[ $__coterie_marks != *n*u* ]] || __coterie_excuses "$__status" "$__coterie_marks" ||
+                    __coterie_fail "$__status" "${__coterie_ran[__coterie_count & 15]}"
+                return $__status
+            fi
             trap - DEBUG ERR RETURN
             [[ -p /dev/fd/1 && ! /dev/fd/1 -ef /proc/$__coterie_shell/fd/1 ]] || exec "$@"
-            local __status=0
             command "$@" || __status=$?
             [[ $__status == 0 ]] || ! __coterie_reader_has_left || return 141
             # No shell gets the exit codes of the early stages of a background job, or of those with the mark "u".

@@ -9,12 +9,14 @@ struct CommandFacts {
         case pipesToSimple = "p"
         case pipesToCompound = "P"
         case readsPipe = "c"
+        /// It is the first simple stage, after a compound one.
+        case readsFirstCompound = "C"
         case background = "b"
         /// Its list goes on with `|| true`.
         case tolerated = "t"
         /// Nothing tests it, but bash reports no failure, because it stands before `&&` or in something that does.
         case chained = "n"
-        /// It is an early stage in a `for`, `if` or `case` that runs in a subshell, where no trap follows the last pipeline.
+        /// It is an early stage or before `&&` in a `for`, `if` or `case` that runs in a subshell, where no trap follows the last pipeline.
         case unseen = "u"
         case callsOwnFunction = "f"
         /// It has no program, so its exit code is that of a substitution.
@@ -52,8 +54,12 @@ struct CommandFacts {
             for (index, command) in list.enumerated() where command.isSimple && command.end != "()" {
                 var entry: Entry = Entry(marks: marks(at: index, of: list), variables: Set(command.neededVariables))
                 if chained[offset].contains(index) { entry.marks.insert(.chained) }
-                if command.isPiped, unseen.contains(where: { $0.contains(index) }) { entry.marks.insert(.unseen) }
-                if watches, command.isPiped, let word = command.call.first,
+                if command.isPiped || command.end == "&&" && entry.marks.contains(.chained),
+                    unseen.contains(where: { $0.contains(index) })
+                {
+                    entry.marks.insert(.unseen)
+                }
+                if watches, command.isPiped || entry.marks.contains(.unseen), let word = command.call.first,
                     !word.text.contains(where: "(`".utf8.contains),
                     !command.isBuiltIn,
                     !entry.marks.isDisjoint(with: [.background, .unseen])
@@ -106,7 +112,11 @@ struct CommandFacts {
         if command.isPiped {
             marks.insert(list.dropFirst(index + 1).first?.opensCompound == true ? .pipesToCompound : .pipesToSimple)
         }
-        if index > 0, list[index - 1].isPiped, !command.opensCompound { marks.insert(.readsPipe) }
+        if index > 0, list[index - 1].isPiped, !command.opensCompound {
+            let isSubshell: Bool = index > 1 && list[index - 2].end == "(" && !list[index - 1].isSimple
+            let start: Int? = isSubshell ? index - 2 : AndChains.opener(of: index - 1, in: list)
+            marks.insert(start.map { $0 == 0 || !list[$0 - 1].isPiped } == true ? .readsFirstCompound : .readsPipe)
+        }
         if list[lastStage].end == "&", lastStage == end { marks.insert(.background) }
         // The `|| true` of `a | { b || true; }` is not about `a`.
         let level: Int = list[(index + 1)..<(end + 1)].firstIndex { !$0.keywords.isEmpty } ?? end
