@@ -98,7 +98,7 @@ extension ShellScanner.Command {
         return names.filter { !assigned.contains($0) && !guarded.contains($0) }
     }
 
-    /// Identifies the command in the form in which bash reports it, where blanks and redirections are written anew. The
+    /// Identifies the command in the form in which bash reports it, where blanks and redirections are rewritten. The
     /// script computes the same in `__coterie_look_up`.
     var key: [UInt8] {
         var key: [UInt8] = []

@@ -120,7 +120,8 @@ public struct HeaderFilter: Sendable {
         if counts.keptHeaders > 0 { return "the results begin with different headers, which were all kept; \(remedy)" }
         let hasWords: Bool = first.line.contains(where: ColumnNames.isLetter)
         guard counts.others > 0, haveEqualFirstLines, hasSecondLine, hasWords else { return nil }
-        let isJSON: Bool = [Array("{}".utf8), Array("[]".utf8)].contains(Array(first.line.prefix(1) + first.line.suffix(1)))
+        let isJSON: Bool = [Array("{}".utf8), Array("[]".utf8)].contains(
+            Array(first.line.prefix(1) + first.line.suffix(1)))
         if isChecked, isJSON || hasRecurringLine || columns.isData(first.line) { return nil }
         return "all \(kept + 1) results begin with \(line), which was kept and may be a repeated header; \(remedy)"
     }
