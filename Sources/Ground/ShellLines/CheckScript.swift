@@ -49,6 +49,8 @@ enum CheckScript {
             # that has failed, and at the end of a substitution the command around it.
             [[ $BASH_COMMAND != "$__coterie_foreign" && $BASH_COMMAND != @(\([^\(]*|eval\ ?\$COTERIE_CHECKS?) ]] || return 0
             [[ $BASH_COMMAND != "${__coterie_parent[2]-}" || $BASH_COMMAND != *[\(\`]* ]] || return 0
+            # Before bash 5.1, the commands of a trap count as new ones.
+            [[ $BASH_COMMAND != @(*__coterie_*|*\$__status*|:\ ?\$_?|builtin\ wait\ *) ]] || return 0
             __coterie_look_up "$BASH_COMMAND"
             if [[ $3 && $__coterie_functions != *" $3 "* || $__marks == \?* && $__last == eval\ * ]]; then
                 # Sourced files, eval and inherited functions count by their final status alone.
@@ -94,7 +96,7 @@ enum CheckScript {
         }
 
         __coterie_error() {
-            __coterie_failed=("$1" "${__coterie_ran[__coterie_count & 15]}" "$__coterie_marks" "$BASH_COMMAND") __coterie_due=1
+            __coterie_failed=("$1" "${__coterie_ran[__coterie_count & 15]}" "$__coterie_marks" "$2") __coterie_due=1
             [[ $BASHPID == "$$" || $BASHPID != "$__coterie_shell" || $__coterie_foreign ]] || __coterie_slow tell_parent
         }
 
@@ -121,9 +123,9 @@ enum CheckScript {
             [[ -z $__coterie_line_traces ]] || __trap="{ $__trap; } 2>/dev/null"
         }
         __coterie_trap '__coterie_end $? "${PIPESTATUS[@]}"'; __coterie_end_trap=("$__trap"); trap "$__trap" EXIT
-        __coterie_trap '__coterie_error $?'; trap "$__trap" ERR
+        __coterie_trap '__coterie_error $? "$BASH_COMMAND"'; trap "$__trap" ERR
         if [[ $__coterie_functions != " " ]]; then
-            __coterie_trap '__coterie_slow leave "${PIPESTATUS[@]}"'; trap "$__trap" RETURN
+            __coterie_trap '__coterie_slow leave "$BASH_COMMAND" "${PIPESTATUS[@]}"'; trap "$__trap" RETURN
         fi
         __coterie_trap '__coterie_before $? $# "${PIPESTATUS[@]}"'
         set -ET
@@ -246,7 +248,7 @@ enum CheckScript {
 
         # A function's end replaces PIPESTATUS.
         __coterie_leave() {
-            [[ $__coterie_foreign || $BASH_COMMAND == *PIPESTATUS* || -o pipefail ]] || __coterie_judge_stages "${@:1:$#-1}"
+            [[ $__coterie_foreign || $1 == *PIPESTATUS* || -o pipefail ]] || __coterie_judge_stages "${@:2:$#-2}"
         }
 
         # Whether nothing looks at this subshell's exit code: it is a substitution, an early stage or a background job.
@@ -315,6 +317,8 @@ enum CheckScript {
             trap\ *)
                 [[ $BASH_COMMAND != *\ ERR* || $__coterie_line_inherits ]] || set +E
                 __coterie_after=trap
+                # There, the failure of a command that the signal has ended would stop the handler.
+                [[ $BASH_VERSION != @(4.*|5.0.*) || $BASH_COMMAND == *\ EXIT ]] || __coterie_has_killed=(1)
                 ;;
             kill\ -0*) ;;
             kill\ * | pkill\ * | killall\ *) __coterie_has_killed=(1) __coterie_jobs=() ;;

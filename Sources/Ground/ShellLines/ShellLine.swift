@@ -10,8 +10,9 @@ public struct ShellLine: Sendable {
         let answers: Bool
     }
 
-    /// What comes before the line's text, in the same line, so that bash's messages keep their line numbers.
-    public static let checkCall: String = #"eval "$COTERIE_CHECKS"; "#
+    /// What comes before the line's text, in the same line, so that bash's messages keep their line numbers. The
+    /// checks need bash 4.4.
+    public static let checkCall: String = #"[[ $BASH_VERSION < 4.4 ]] || eval "$COTERIE_CHECKS"; "#
     /// Replaces ``checkCall`` for a line with ``stages``. It starts about twice as fast, because Coterie judges the codes.
     public static let pipelineCall: String = #"trap 'printf "%s " "${PIPESTATUS[@]}" >&3' EXIT; "#
     /// Linux limits each variable to 128 KiB.
