@@ -81,7 +81,8 @@ private func read(_ bytes: some Sequence<UInt8>, files: [String] = [], leaf: Str
 
     @Test func odditiesAreReported() throws {
         let sheet = try read(",Sample ID,2nd\n#0,a ,b\n1,c,d\n".utf8)
-        #expect(sheet.rows.first?.bundle.variables == ["Sample_ID": "a ", "_2nd": "b"])
+        let variables = [["Sample_ID": "a ", "_2nd": "b"], ["Sample_ID": "c", "_2nd": "d"]]
+        #expect(sheet.rows.map(\.bundle.variables) == variables)
         #expect(sheet.warnings.count == 4 && sheet.warnings[0].contains("\"Sample ID\" is $Sample_ID"))
     }
 
