@@ -93,6 +93,15 @@ extension LeafMachine {
         if isConfirmed { deliver(id, bytes: bytes) } else { tasks[id]?.stage = .unconfirmed }
     }
 
+    /// Replaces the unconfirmed result of a task. A successful one stays unconfirmed.
+    public mutating func ranAgain(_ id: LeafTaskID, _ outcome: AttemptOutcome, bytes: Int) {
+        guard !isStopped, let task = tasks[id], task.stage == .unconfirmed else { return }
+        heldBytes += bytes - task.resultBytes
+        tasks[id]?.resultBytes = bytes
+        if outcome != .exited(0) { end(id) }
+        advanceSoon()
+    }
+
     public mutating func confirmed(_ id: LeafTaskID) {
         guard !isStopped, let task = tasks[id], task.stage == .unconfirmed else { return }
         deliver(id, bytes: task.resultBytes)

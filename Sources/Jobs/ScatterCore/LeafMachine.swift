@@ -236,7 +236,8 @@ public struct LeafMachine {
         // Advance on every heartbeat: without a root no message triggers an advance, but a slot that was kept for the
         // next shard must still be released.
         advanceSoon()
-        if !launched.isEmpty, !hasLease(now: now) { return exit(code: LeafLeases.fencedCode) }
+        // A program that repeats unconfirmed tasks is at work although none is launched.
+        if !launched.isEmpty || !conditions.isIdle, !hasLease(now: now) { return exit(code: LeafLeases.fencedCode) }
         // A held shard waits for the next root, but must not keep other jobs from the node for long.
         if let id = watched?.id, awaitsRecord, !isConnected, now - rootHeardAt > settings.rootSilence { drop(id) }
         guard isConnected else { return }

@@ -39,7 +39,7 @@ package struct AnswerCheck: Sendable {
     private var openedAt: MonotonicTime?
     private var answeredAt: MonotonicTime = .zero
     private var slowest: TimeSpan = .zero
-    private var isListening: Bool = false
+    package private(set) var isListening: Bool = false
     /// The state in which the last check timed out. A program that never blocks must not cost that wait every time.
     private var lastingState: InputState?
     /// How many answers have come since the last check timed out, and at which of them the next one waits.

@@ -172,6 +172,18 @@ private final class Leaf {
         #expect(leaf.give(1) == ["want"])
     }
 
+    // MARK: - Unconfirmed results
+
+    @Test(arguments: [true, false]) func aRepeatReplacesAnUnconfirmedResult(succeeds: Bool) {
+        let leaf = Leaf.ready()
+        leaf.give(0)
+        let task = leaf.running.removeFirst()
+        leaf.change { $0.ran(task, .exited(0), bytes: 1, isConfirmed: false, now: leaf.now) }
+        let repeated = leaf.change { $0.ranAgain(task, .exited(succeeds ? 0 : 3), bytes: 1_000) }
+        #expect(repeated.contains("finished 0") == !succeeds)
+        #expect(leaf.change { $0.confirmed(task) }.contains("store 0") == succeeds)
+    }
+
     // MARK: - Asking ahead
 
     @Test func aLeafAsksAheadOnceAShardHasSucceeded() {

@@ -318,10 +318,15 @@ public final class GatherLeaf: SuppliedContainer {
     }
 
     private func record(_ result: ShardTask.Result, of task: ShardTask) {
+        let isRepeat: Bool = task.result != nil
         task.result = result
         if job.createdAtLevel >= FeatureLevel.resultDetails { task.result?.facts.timing = result.timing }
-        machine.ran(
-            task.id, result.outcome, bytes: result.facts.bodyBytes, isConfirmed: result.isConfirmed, now: loop.now)
+        if isRepeat {
+            machine.ranAgain(task.id, result.outcome, bytes: result.facts.bodyBytes)
+        } else {
+            machine.ran(
+                task.id, result.outcome, bytes: result.facts.bodyBytes, isConfirmed: result.isConfirmed, now: loop.now)
+        }
         carryOut()
         if result.isConfirmed { task.input = ResultBuffer(directory: options.scratch) }
     }

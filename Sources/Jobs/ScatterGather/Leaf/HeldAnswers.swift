@@ -1,7 +1,7 @@
 // Holds back the answers of a stream leaf (a leaf that passes all shards to one long-running program) until
 // ``AnswerCheck`` has found that they match their requests. In a strict job, the latest answer is also held until the
 // program has ended, so that a failure at its end still fails the job. To make the program end, its input is closed
-// when no further shard arrives.
+// when no further shard arrives. Answers that a crash has left unchecked are asked for again.
 import EventLoop
 import Model
 import PatternKit
@@ -33,6 +33,9 @@ final class HeldAnswers {
     private let timer: LoopTimer
     private let watch: AnswerWatch
     private var tasks: [ShardTask] = []
+    /// The tasks whose answers a crashed process has left unchecked.
+    private var repeats: [ShardTask] = []
+    private var isRepeating: Bool = false
     private var isInputClosed: Bool = false
     /// How the check of the latest answer has ended. Nil until then, and after a further request.
     private var lastVerdict: AnswerCheck.Verdict?
@@ -50,9 +53,15 @@ final class HeldAnswers {
 
     var allowsRequest: Bool { !isInputClosed && (!hasLines || watch.rules.allowsRequest(now: loop.now)) }
 
+    /// Whether repeated answers await their check. A further request could crash the program before it, again and again.
+    var awaitsCheck: Bool { isRepeating && mayHoldStrayLine && !watch.rules.isListening }
+
     /// Whether answers are lines, which need checking. With frames, stray output breaks the framing at once. With
     /// lines, stray output can pass for an answer, even in tagged mode if it begins with the request's id.
     private var hasLines: Bool { !spec.streamFrames }
+    private var mayHoldStrayLine: Bool {
+        isTolerant && hasLines && !spec.streamTagged && !tasks.isEmpty && lastVerdict == nil
+    }
     private var holdsLast: Bool { tasks.last.map(awaitsEnd) ?? false }
     /// Whether the program may have any reaction to the end of its input that is usual for one that does not expect it.
     private var isExcused: Bool { isTolerant && isInputClosed && lastVerdict == .checked }
@@ -91,21 +100,24 @@ final class HeldAnswers {
     /// Why the job fails, now that the program has ended without an open request; nil if it does not.
     func failure(atEnd exit: StreamProcess.Exit, shell: Shell) -> String? {
         let status: ChildProcess.ExitStatus = exit.status
-        guard isTolerant ? holdsLast : spec.strict else { return nil }
+        guard isTolerant ? holdsLast || mayHoldStrayLine : spec.strict else { return nil }
         guard !hasKilled else {
             return isExcused
                 ? nil : "the stream leaf had not ended \(exitTimeout) after its input (see --shard-timeout)"
         }
         guard status != .exited(0) else { return nil }
+        let doubted: Int? = mayHoldStrayLine ? tasks.last?.order.shard : nil
         let why: String =
             "the stream leaf ended with \(status) after its last answer"
+            + (doubted.map { ", which may be a message about shard \($0)" } ?? "")
             + (shell.failedStage(status).map { "; \($0)" } ?? "")
         guard isTolerant, case .exited(let code) = status, exit.isOwn else {
             return why
         }
         // Exit code 1 is that of an uncaught end-of-file error in most languages, and of a loop whose last test failed.
         if code == 1 && isExcused || spec.okExit.contains(code) { return nil }
-        return "\(why); if it does so whenever its input ends, add --ok-exit \(code)"
+        let sound: String = isInputClosed ? "it does so whenever its input ends" : "that is no failure"
+        return "\(why); if \(sound), add --ok-exit \(code)"
     }
 
     /// Adds what the program has said at its end to the last answer. Returns false if no answer is held for that.
@@ -128,15 +140,24 @@ final class HeldAnswers {
     /// The program has ended without breaking the protocol.
     func ended(hasAnsweredAll: Bool) {
         cancelLook()
+        if !hasAnsweredAll, mayHoldStrayLine { (repeats, tasks) = (tasks, []) }
         (isInputClosed, hasKilled, startTime, lastVerdict) = (false, false, nil, nil)
         watch.rules = AnswerCheck(.batches)
-        // If the program ended with open requests, its held answers were never checked. Crashes are common, so those
-        // answers get a warning only if the job caches its results, where a wrong one would be reused.
+        // Under older rules, the unchecked answers count. They get a warning if the job caches its results, where a
+        // wrong one would be reused.
         if !hasAnsweredAll, hasLines, !spec.streamTagged, spec.cache { markUnchecked(tasks) }
         confirm(keepingLast: false)
     }
 
+    /// The tasks that must run again, all together, before any other.
+    func takeRepeats() -> [ShardTask] {
+        let wanted: [ShardTask] = repeats.filter { !$0.isDropped }
+        (repeats, isRepeating) = ([], !wanted.isEmpty)
+        return wanted
+    }
+
     func close() {
+        repeats = []
         watch.close()
         timer.close()
         onConfirm = nil

@@ -97,7 +97,8 @@ extension AttemptOutcome {
 }
 
 protocol ShardRunner: AnyObject {
-    /// Called once for each task that was run, also if it was cancelled, and never from within a call.
+    /// Called for each task that was run, also if it was cancelled, and never from within a call. A later call for the
+    /// same task replaces an unconfirmed result.
     var onEnd: ((ShardTask, ShardTask.Result) -> Void)? { get set }
     /// Called when a task's unconfirmed result may go to the root. May be called from within ``run(_:)``.
     var onConfirm: ((ShardTask) -> Void)? { get set }

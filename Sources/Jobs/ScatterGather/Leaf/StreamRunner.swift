@@ -73,7 +73,10 @@ final class StreamRunner: ShardRunner {
         (rules, stopWait) = (job.rules, job.stopWait)
         timer = LoopTimer(loop: loop)
         held = HeldAnswers(loop: loop, job: job, hasMore: hasMore)
-        held.onRoom = onRoom
+        held.onRoom = { [weak self] in
+            self?.probe()
+            onRoom()
+        }
     }
 
     func run(_ task: ShardTask) {
@@ -208,7 +211,7 @@ final class StreamRunner: ShardRunner {
         awaitAnswer()
         result.isConfirmed = !held.add(task, took: took, isLast: sent.isEmpty)
         end(task, result)
-        if isIdle, let process { held.check(process, window: window) }
+        if sent.isEmpty, let process { held.check(process, window: window) }
     }
 
     /// The files that the program has written in the working directory. Returns none if the last search was too recent,
@@ -234,7 +237,7 @@ final class StreamRunner: ShardRunner {
         disk?.finish()
         if hasTimedOut || exit.status != .exited(0) { sharedMemory?.removeLeftovers() }
         if let fault = exit.fault, !ranOutOfMemory, disk?.excess == nil { return giveUp(fault) }
-        if isIdle {
+        if sent.isEmpty {
             let shell: Shell = Shell(of: spec, rules: rules, notesIn: workspace.notes)
             if let why = held.failure(atEnd: exit, shell: shell) { return fail(why) }
             if held.noteEnd(standardError: standardError.bytes) {
@@ -267,8 +270,10 @@ final class StreamRunner: ShardRunner {
     }
 
     private func probe() {
-        guard sent.isEmpty else { return }
-        isProbing = !suspects.isEmpty
-        if let next = suspects.popFirst() { run(next) }
+        guard sent.isEmpty, !held.awaitsCheck else { return }
+        var next: [ShardTask] = held.takeRepeats()
+        if next.isEmpty, let suspect = suspects.popFirst() { next = [suspect] }
+        isProbing = !next.isEmpty
+        next.forEach(run)
     }
 }
