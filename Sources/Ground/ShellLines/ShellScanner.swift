@@ -89,7 +89,9 @@ struct ShellScanner {
                 at = bytes[at...].firstIndex(of: 10) ?? bytes.count
             } else if !isAt("<("), !isAt(">("), let sign = ShellScanner.redirections.first(where: isAt) {
                 (redirection, start, at) = (sign, start ?? position, at + sign.utf8.count)
-            } else if isAt("(("), skipArithmetic() {
+            } else if isAt("(("), case let before = found, scanArithmetic(depth: depth) {
+                // Arithmetic is a test, whose variables may be unset.
+                found = before
                 bashOperator = bashOperator ?? "(("
                 command.words.append(Word(text: Array("((".utf8)))
                 start = start ?? position
@@ -194,12 +196,19 @@ struct ShellScanner {
         return true
     }
 
+    /// Scans `((…))` with the substitutions in it. Returns false if the parentheses are no arithmetic.
+    private mutating func scanArithmetic(depth: Int) -> Bool {
+        let start: Int = at
+        guard skipArithmetic() else { return false }
+        let end: Int = exchange(&at, with: start)
+        while at < end, depth < ShellScanner.depthLimit { _ = scanQuotedOrExpanded(depth: depth + 1) }
+        at = max(at, end)
+        return true
+    }
+
     private mutating func scanExpansion(depth: Int) {
-        if case let start = at, isAt("(("), skipArithmetic() {
-            let end: Int = exchange(&at, with: start)
-            while at < end, depth < ShellScanner.depthLimit { _ = scanQuotedOrExpanded(depth: depth + 1) }
-            at = max(at, end)
-        } else if isAt("(") {
+        if isAt("(("), scanArithmetic(depth: depth) { return }
+        if isAt("(") {
             at += 1
             scanCommands(until: UInt8(ascii: ")"), depth: depth + 1)
         } else if isAt("{") {
