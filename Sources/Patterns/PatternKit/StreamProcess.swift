@@ -30,6 +30,8 @@ package final class StreamProcess {
         package var fault: CoterieError?
         /// See ``CheckedLine/End/isOwn``.
         package var isOwn: Bool = true
+        /// Whether the child has read all requests to their end.
+        package var hasReadAll: Bool
     }
 
     /// Receives a request's id and its answer. An answer in lines includes its newlines; a frame comes without its
@@ -275,7 +277,7 @@ package final class StreamProcess {
 
     private func ended(_ status: ChildProcess.ExitStatus) {
         let end: CheckedLine.End = isKilled ? CheckedLine.End(status: status) : run.end(after: status)
-        let status: ChildProcess.ExitStatus = end.status
+        let (status, hasReadAll): (ChildProcess.ExitStatus, Bool) = (end.status, self.hasReadAll)
         _ = tree.kill()
         watchdog.close()
         child.output?.readRemaining { received($0) }
@@ -295,7 +297,7 @@ package final class StreamProcess {
         onExit = nil
         onOutput = nil
         let unanswered: [UInt64] = undelivered + (tagged?.abandon() ?? answers.abandon())
-        report?(Exit(status: status, unanswered: unanswered, fault: fault, isOwn: end.isOwn))
+        report?(Exit(status: status, unanswered: unanswered, fault: fault, isOwn: end.isOwn, hasReadAll: hasReadAll))
     }
 
     // MARK: - Stalls

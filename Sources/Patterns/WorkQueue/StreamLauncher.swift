@@ -147,7 +147,13 @@ final class StreamLauncher: JobLauncher {
         command.requests.ended(exit)
         command.scratch?.remove(report: report)
         var end = JobExit(code: exit.status.shellCode, standardError: command.errors.bytes)
-        if command.stall == nil, let abnormalEnd = memory.abnormalEnd(code: end.code) {
+        if command.hasAnswered, command.ended == nil || !exit.hasReadAll, command.stall == nil, exit.fault == nil {
+            // The job is not the cause. If it is after all, the next command fails on it without having answered another.
+            end.abnormalEnd = .untouched
+            if case .exited(1...) = exit.status, onClosed == nil, !command.isEnding, !command.requests.isProving {
+                report("worker: the command ended with \(exit.status) after its last answer")
+            }
+        } else if command.stall == nil, let abnormalEnd = memory.abnormalEnd(code: end.code) {
             end.abnormalEnd = abnormalEnd
         } else if let error = command.stall ?? exit.fault {
             // The error may quote the command's output, which can be confidential. So add it to the job's standard

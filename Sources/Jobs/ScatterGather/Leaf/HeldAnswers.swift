@@ -56,12 +56,19 @@ final class HeldAnswers {
     /// Whether repeated answers await their check. A further request could crash the program before it, again and again.
     var awaitsCheck: Bool { isRepeating && mayHoldStrayLine && !watch.rules.isListening }
 
+    var hasRepeats: Bool { !repeats.isEmpty }
+
+    /// What the program has printed for the latest shard, if that may be a message about a failure.
+    var lastWords: [UInt8] {
+        guard mayHoldStrayLine, let result = tasks.last?.result else { return [] }
+        let line: [UInt8]? = try? result.output?.read(at: 0, limit: GatherFailure.standardErrorBytes)
+        return result.standardError + (line ?? [])
+    }
+
     /// Whether answers are lines, which need checking. With frames, stray output breaks the framing at once. With
     /// lines, stray output can pass for an answer, even in tagged mode if it begins with the request's id.
     private var hasLines: Bool { !spec.streamFrames }
-    private var mayHoldStrayLine: Bool {
-        isTolerant && hasLines && !spec.streamTagged && !tasks.isEmpty && lastVerdict == nil
-    }
+    private var mayHoldStrayLine: Bool { isTolerant && hasLines && !tasks.isEmpty && lastVerdict == nil }
     private var holdsLast: Bool { tasks.last.map(awaitsEnd) ?? false }
     /// Whether the program may have any reaction to the end of its input that is usual for one that does not expect it.
     private var isExcused: Bool { isTolerant && isInputClosed && lastVerdict == .checked }
@@ -116,8 +123,7 @@ final class HeldAnswers {
         }
         // Exit code 1 is that of an uncaught end-of-file error in most languages, and of a loop whose last test failed.
         if code == 1 && isExcused || spec.okExit.contains(code) { return nil }
-        let sound: String = isInputClosed ? "it does so whenever its input ends" : "that is no failure"
-        return "\(why); if \(sound), add --ok-exit \(code)"
+        return isInputClosed ? "\(why); if it does so whenever its input ends, add --ok-exit \(code)" : why
     }
 
     /// Adds what the program has said at its end to the last answer. Returns false if no answer is held for that.

@@ -165,9 +165,9 @@ final class StreamRunner: ShardRunner {
         fail(spec.streamTagged ? "\(error)" : "\(error); \(LegacyWording.misalignedAnswers)")
     }
 
-    private func fail(_ why: String) {
+    private func fail(_ why: String, after lastWords: [UInt8] = []) {
         held.close()
-        onGiveUp?(why, String(ending: standardError.bytes, limit: GatherFailure.standardErrorBytes))
+        onGiveUp?(why, String(ending: lastWords + standardError.bytes, limit: GatherFailure.standardErrorBytes))
     }
 
     /// Starts the timeout of the oldest unanswered shard, on which the program now begins.
@@ -239,15 +239,16 @@ final class StreamRunner: ShardRunner {
         if let fault = exit.fault, !ranOutOfMemory, disk?.excess == nil { return giveUp(fault) }
         if sent.isEmpty {
             let shell: Shell = Shell(of: spec, rules: rules, notesIn: workspace.notes)
-            if let why = held.failure(atEnd: exit, shell: shell) { return fail(why) }
+            if let why = held.failure(atEnd: exit, shell: shell) { return fail(why, after: held.lastWords) }
             if held.noteEnd(standardError: standardError.bytes) {
                 standardError = OutputTail(limit: AttemptFacts.errorLimit)
             }
         }
         held.ended(hasAnsweredAll: sent.isEmpty)
         var unanswered = sent.takeAll()
-        let culprit: ShardTask? =
-            unanswered.count == 1 || hasTimedOut && !unanswered.isEmpty ? unanswered.removeFirst() : nil
+        // With repeats, the cause may be the shard before the unanswered one.
+        let isCauseKnown: Bool = hasTimedOut ? !unanswered.isEmpty : unanswered.count == 1 && !held.hasRepeats
+        let culprit: ShardTask? = isCauseKnown ? unanswered.removeFirst() : nil
         for task in unanswered { suspects.append(task) }
         var outcome: AttemptOutcome =
             hasTimedOut ? .timedOut : ranOutOfMemory ? AttemptOutcome(shortage) : AttemptOutcome(exit.status)
