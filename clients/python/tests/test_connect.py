@@ -48,6 +48,18 @@ def test_a_login_is_found_and_has_its_role(local: LocalCluster) -> None:
         local.run("logout", "guest")
 
 
+def test_a_key_file_replaces_the_key_of_a_login(local: LocalCluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    (tmp_path / "key").write_text(local.token("reader"))
+    local.run("login", "--name", "boss", "-", stdin=local.run("token", "login", "--role", "admin"))
+    try:
+        monkeypatch.setitem(local.environment, "COTERIE_KEY_FILE", str(tmp_path / "key"))
+        with local.connect() as chosen, pytest.raises(coterie.CoterieError) as caught:
+            chosen.queue("boss").put("x")
+        assert caught.value.code == "notAllowed"
+    finally:
+        local.run("logout", "boss")
+
+
 def test_a_runner_needs_one_url_that_answers(local: LocalCluster, cluster: coterie.Cluster) -> None:
     with socket.create_server(("127.0.0.1", 0)) as closed:
         dead = f"http://127.0.0.1:{closed.getsockname()[1]}"
@@ -75,6 +87,12 @@ def test_the_urls_of_a_remote_login(state: Path) -> None:
     endpoint = find("shop", None, None)
     assert endpoint.urls == ("https://gateway.example:8443", "https://10.0.0.1:8443", "https://[fd00::2]:8443")
     assert (endpoint.token, endpoint.ca) == ("token", state / "logins/shop.crt")
+    os.environ["COTERIE_KEY_FILE"] = str(state / "logins/shop.key")
+    assert find("shop", None, None) == endpoint
+    (state / "other.key").write_text("other\n")
+    os.environ["COTERIE_KEY_FILE"] = str(state / "other.key")
+    assert (find("shop", None, None).token, find("shop", None, None).is_token_given) == ("other", True)
+    assert find("shop", "argument", None).token == "argument"
 
 
 @pytest.mark.parametrize(

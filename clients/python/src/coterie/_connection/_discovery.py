@@ -45,6 +45,8 @@ class Endpoint:
     hosts: Hosts | None = None
     #: Whether the caller has passed the token, which is then never renewed.
     is_token_given: bool = False
+    #: Whether it is a saved login, whose key the environment may replace. As for the command line, a cluster of `coterie up` is not.
+    is_login: bool = False
 
 
 def find(target: str | Sequence[str] | None, token: str | None, ca: str | os.PathLike[str] | None) -> Endpoint:
@@ -57,6 +59,9 @@ def find(target: str | Sequence[str] | None, token: str | None, ca: str | os.Pat
         target = url or name or None
     if target is None or isinstance(target, str) and "://" not in target and not url == target:
         endpoint = _saved(target)
+        # The login's own key is still renewed if a variable names it.
+        if endpoint.is_login and not token and (given := _token_from_environment()) and given.strip() != endpoint.token.strip():
+            token = given
     else:
         urls = tuple(part.strip().rstrip("/") for part in (target.split(",") if isinstance(target, str) else target))
         if any(url.lower().startswith("ssh:") for url in urls):
@@ -199,4 +204,4 @@ def _login(name: str, directory: Path) -> Endpoint:
         raise CoterieError("notAllowed", f"the login {name} has no certificate authority", "log in again with a current coterie")
     urls = tuple(dict.fromkeys(f"{'http' if is_local else 'https'}://{place}" for place in given + consoles))
     hosts = Hosts(name, directory / f"{name}@{socket.gethostname()}") if (directory.parent / "hosts" / f"{name}.json").exists() else None
-    return Endpoint(urls, _read(directory / f"{name}.key"), f"the login {name}", ca, is_cluster_ca=True, hosts=hosts)
+    return Endpoint(urls, _read(directory / f"{name}.key"), f"the login {name}", ca, is_cluster_ca=True, hosts=hosts, is_login=True)
