@@ -4,6 +4,8 @@ metadata: {name: coterie-workers}
 spec:
   # Remove this line if an autoscaler sets the number.
   replicas: 2
+  # Keep this above the grace period: on full nodes, a new worker can start only when an old one has ended.
+  progressDeadlineSeconds: 1200
   template:
     spec:
       # A worker node that is told to stop lets its running shards finish for nearly this long. An idle one ends at once.
