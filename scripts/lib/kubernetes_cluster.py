@@ -16,6 +16,7 @@ import tempfile
 import time
 from pathlib import Path
 
+from cluster import install_packages
 from kubernetes_namespaces import PROGRAMS, Namespaces
 from kubernetes_node import BRIDGE, CONTROL, DNS, PAUSE, SERVICES, Node
 
@@ -41,11 +42,7 @@ def install():
         if not shutil.which("micromamba"):
             sys.exit("scripts/check kubernetes: needs micromamba, which brings Kubernetes' programs from conda-forge")
         subprocess.run(["micromamba", "create", "-y", "-q", "-p", PROGRAMS, "-c", "conda-forge", *PACKAGES], check=True, stdout=2)
-    missing = [p for p, program in (("containerd", "containerd"), ("runc", "runc"), ("conntrack", "conntrack"), ("socat", "socat"),
-                                    ("iptables", "iptables"), ("openssl", "openssl"), ("busybox-static", "busybox")) if not shutil.which(program)]
-    if missing:
-        subprocess.run(["apt-get", "install", "-y", "-qq", "--no-install-recommends", *missing], check=True, stdout=2,
-                       env={**os.environ, "DEBIAN_FRONTEND": "noninteractive"})
+    install_packages("kubernetes")
 
 
 def run(*words, **options):
