@@ -31,7 +31,10 @@ public final class PendingRequest {
     var waitUntil: MonotonicTime?
     /// The request's channel while it is in flight.
     var channel: UInt32?
+    /// When the request was sent, or was last known to be on its way.
     var sentAt = MonotonicTime.zero
+    /// How many bytes of its connection the node must receive to have the whole request.
+    var endByte: Int = 0
     /// Number of sends after which the request may have been executed.
     var unresolvedSends = 0
     /// The last answer that asked the client to try again.

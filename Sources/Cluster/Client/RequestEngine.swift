@@ -64,6 +64,7 @@ final class RequestEngine {
     private var escape: ConnectionFinder?
     /// When bytes last arrived that did not complete a frame; nil if the last ones did.
     private var partArrivedAt: MonotonicTime?
+    private var confirmations: Confirmations = Confirmations()
     var network: NetworkWatch?
 
     init(
@@ -266,6 +267,7 @@ final class RequestEngine {
     private func adopt(_ connection: OpenConnection) {
         let link = connection.link
         state = .open(link, connection.address)
+        confirmations = Confirmations()
         link.onFrame = { [weak self] frame in self?.received(frame) }
         link.onClose = { [weak self, weak link] _ in
             guard let self, let link else { return }
@@ -392,6 +394,7 @@ final class RequestEngine {
             if request.isWatch { request.deadline = .distantFuture }
             inFlight[channel] = request
             link.send(kind: FrameKind.request.rawValue, channel: channel, payload: payload)
+            request.endByte = link.sentBytes
         }
         if !inFlight.isEmpty { watchdog?.expectAnswer() }
         watchSilence()
@@ -419,6 +422,7 @@ final class RequestEngine {
 
     private func received(_ frame: Frame) {
         partArrivedAt = nil
+        guard frame.kind != FrameKind.present.rawValue else { return confirmed(channel: frame.channel) }
         if frame.channel == NodeWatchdog.channel { watchdog?.pingAnswered() }
         guard let request = inFlight[frame.channel] else { return }
         switch FrameKind(rawValue: frame.kind) {
@@ -511,6 +515,17 @@ final class RequestEngine {
     }
 
     // MARK: - Timeouts
+
+    /// A request's time does not run while the bytes before its end keep arriving, however slowly.
+    private func confirmed(channel: UInt32) {
+        guard let more = confirmations.take(channel: channel), more > 0 else { return }
+        // A confirmation may be one byte short.
+        let arriving: [PendingRequest] = inFlight.values.filter { $0.endByte > confirmations.bytes + 1 }
+        for request in unsent + arriving where !request.isAbandoned {
+            request.sentAt = loop.now
+            request.restartTimeout(at: loop.now)
+        }
+    }
 
     private func arm(_ deadline: MonotonicTime) {
         guard deadline < deadlineArmed else { return }

@@ -8,9 +8,13 @@ public final class StoreClient {
     /// How long the store may send nothing before the stream counts as broken. A working node sends a `present` frame
     /// every second.
     static let silence = TimeSpan.seconds(5)
+    /// While this much of an answer is here, the node's confirmations wait behind its rest, and cannot pace an upload.
+    private static let longAnswerBytes: Int = 64 << 10
 
     private struct Pending {
         var deadline: MonotonicTime
+        /// How many bytes of the stream the node must receive to have the whole request.
+        var endByte: Int
         var continuation: CheckedContinuation<Result<Frame, CoterieError>, Never>
     }
 
@@ -21,6 +25,9 @@ public final class StoreClient {
     private let timeout: TimeSpan
     private let timer: LoopTimer
     private var stream: RawStream?
+    private var upload: PacedUpload?
+    /// Whether the node was asked for frequent confirmations, by which the upload is paced.
+    private var isPaced: Bool = false
     private var dialling: LoopFuture<Void>?
     private var decoder: FrameDecoder
     private var pending: [UInt32: Pending] = [:]
@@ -32,7 +39,7 @@ public final class StoreClient {
     private var canCompress = false
     private let heard: LoopCondition = LoopCondition()
 
-    /// - Parameter timeout: the longest time for one request.
+    /// - Parameter timeout: the longest time for one request, once it has arrived or has stopped arriving.
     public init(
         loop: EventLoop, client: ClusterClient, service: String, speaking streams: StoreProtocol, timeout: TimeSpan
     ) {
@@ -65,7 +72,7 @@ public final class StoreClient {
     {
         open()
         try await dialling?.value()
-        guard let stream else { throw broken("is closed") }
+        guard let stream, let upload else { throw broken("is closed") }
         let compresses: Bool = streams.compresses && isRemote
         let packed: [UInt8]? = canCompress && compresses ? await attachment.packed(on: loop).frame : nil
         guard stream === self.stream else { throw broken("was lost") }
@@ -77,17 +84,17 @@ public final class StoreClient {
             head.u32(UInt32(5 + sent.count))
             head.u8(packed == nil ? FrameKind.item.rawValue : StoreProtocol.compressedKind)
             head.u32(channel)
-            stream.write(whole: head.take())
-            stream.write(whole: sent)
+            upload.write(head.take(), now: loop.now)
+            upload.write(sent, now: loop.now)
         }
         Frame(kind: FrameKind.request.rawValue, channel: channel, payload: request).encode(into: &head)
-        stream.write(whole: head.bytes)
+        upload.write(head.bytes, now: loop.now)
         if pending.isEmpty {
             lastHeard = loop.now
             timer.start(every: .milliseconds(500)) { [weak self] in self?.checkDeadlines() }
         }
         let answer: Frame = try await withCheckedContinuation {
-            pending[channel] = Pending(deadline: loop.now + timeout, continuation: $0)
+            pending[channel] = Pending(deadline: loop.now + timeout, endByte: upload.writtenBytes, continuation: $0)
         }.get()
         guard answer.kind == StoreProtocol.compressedKind else {
             return Payload(answer.payload, packing: compresses && canCompress ? .useless : .untried)
@@ -115,6 +122,7 @@ public final class StoreClient {
 
     private func opened(_ stream: RawStream) {
         (self.stream, canCompress) = (stream, false)
+        (upload, isPaced) = (PacedUpload(to: stream), false)
         isRemote = stream.mayLeaveMachine(isDirect: client.hasDirectRoutes)
         decoder = FrameDecoder(limit: streams.frameBytes)
         stream.startBorrowing(
@@ -129,6 +137,7 @@ public final class StoreClient {
             while let frame = try decoder.next() {
                 guard frame.kind != FrameKind.present.rawValue else {
                     canCompress = frame.payload == [StoreProtocol.compressedKind]
+                    confirmed(channel: frame.channel)
                     heard.signal()
                     continue
                 }
@@ -145,6 +154,21 @@ public final class StoreClient {
             }
         } catch {
             interrupt("carried a malformed reply")
+        }
+        upload?.isLimited = isPaced && decoder.pendingBytes < StoreClient.longAnswerBytes
+        upload?.send(now: loop.now)
+    }
+
+    private func confirmed(channel: UInt32) {
+        guard isRemote, !client.hasDirectRoutes, let upload, let more = upload.confirm(channel: channel, now: loop.now)
+        else { return }
+        if !isPaced {
+            isPaced = true
+            upload.write(Frame(kind: FrameKind.presenceAsk.rawValue, channel: 0, payload: []).encoded, now: loop.now)
+        }
+        // A confirmation may be one byte short.
+        for (channel, request) in pending where more > 0 && request.endByte > upload.confirmedBytes + 1 {
+            pending[channel]?.deadline = loop.now + timeout
         }
     }
 
@@ -166,7 +190,7 @@ public final class StoreClient {
     /// Closes the stream and fails the open requests. The next request opens a new stream.
     private func interrupt(_ what: String) {
         stream?.close()
-        stream = nil
+        (stream, upload) = (nil, nil)
         let open = pending.values
         pending = [:]
         for request in open { request.continuation.resume(returning: .failure(broken(what))) }

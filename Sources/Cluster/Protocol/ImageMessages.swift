@@ -5,6 +5,7 @@
 //     client ──put, bytes…──▶ node ──stored──▶ client
 //     client ──get──▶ node         ──bytes…──▶ client         as many bytes as the blob has
 //
+// The node handles messages in order, so its answer to an empty `wanted` between two `bytes` confirms those before it.
 // A failure ends the stream. Which name stands for which image is in the replicated state.
 import Model
 import Wire

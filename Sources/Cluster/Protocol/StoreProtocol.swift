@@ -4,6 +4,9 @@
 //
 // A store that accepts compressed attachments says so in the payload of `present`. A client that wants a compressed
 // answer sets `compressionBit` in the request's channel number.
+//
+// The channel number of `present` confirms the bytes that have arrived (`Transport/Confirmations`). A client that paces
+// its upload by that sends `presenceAsk` once, and then also gets a `present` for every 128 KiB.
 
 /// The parameters in which the request streams of different stores differ.
 public struct StoreProtocol: Sendable {

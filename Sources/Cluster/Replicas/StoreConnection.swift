@@ -32,6 +32,7 @@ final class StoreConnection<Session: StoreSession> {
     private var waiting = FIFO<(frame: Frame, attachment: Frame?)>()
     /// Bulk data that has arrived in a frame of its own, kept until the request to which it belongs follows.
     private var attachment: Frame?
+    private var confirmedBytes: Int = 0
 
     init(_ stream: SecureStream, loop: EventLoop, speaking store: StoreProtocol, session: Session) {
         self.stream = stream
@@ -41,6 +42,7 @@ final class StoreConnection<Session: StoreSession> {
         link = FrameLink(stream, frameLimit: store.frameBytes)
         link.onFrame = { [weak self] frame in
             guard let self else { return }
+            guard frame.kind != FrameKind.presenceAsk.rawValue else { return confirmOften() }
             guard frame.kind != FrameKind.item.rawValue, frame.kind != StoreProtocol.compressedKind else {
                 return attachment = frame
             }
@@ -49,7 +51,10 @@ final class StoreConnection<Session: StoreSession> {
             advance()
         }
         link.onClose = { [weak self] _ in self?.close() }
-        stream.onDrain = { [weak self] in self?.advance() }
+        stream.onDrain = { [weak self] in
+            self?.advance()
+            self?.link.onArrival?()
+        }
         link.start(avoidsCopies: true)
         link.send(kind: FrameKind.connected.rawValue)
         if store.compresses { beat() }
@@ -60,10 +65,19 @@ final class StoreConnection<Session: StoreSession> {
         link.close()
     }
 
-    /// Shows the client that the node is alive, also while a slow request is still arriving.
+    /// Shows the client that the node is alive, and how much of its requests has arrived.
     func beat() {
         guard !stream.isCongested else { return }
-        link.send(kind: FrameKind.present.rawValue, payload: store.compresses ? [StoreProtocol.compressedKind] : [])
+        confirmedBytes = link.receivedBytes
+        link.send(
+            kind: FrameKind.present.rawValue, channel: Confirmations.channel(confirming: confirmedBytes),
+            payload: store.compresses ? [StoreProtocol.compressedKind] : [])
+    }
+
+    private func confirmOften() {
+        link.onArrival = { [weak self] in
+            if let self, link.receivedBytes - confirmedBytes >= Confirmations.stepBytes { beat() }
+        }
     }
 
     private func serve(_ request: Frame, attachment: Frame?) async throws(CoterieError) {

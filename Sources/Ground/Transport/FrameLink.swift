@@ -9,11 +9,18 @@ public final class FrameLink {
     public let stream: SecureStream
     /// Maximum number of bytes that may arrive while no `onFrame` handler is set.
     static let unheardBytes = 256 << 10
+    /// A frame's length, kind and channel.
+    private static let headBytes: Int = 9
     private var decoder: FrameDecoder
     private var raw = false
+    /// The bytes of all frames since the link began, including a frame that has only partly arrived.
+    public private(set) var sentBytes: Int = 0
+    public private(set) var receivedBytes: Int = 0
 
     public var onEstablished: (() -> Void)?
     public var onFrame: ((Frame) -> Void)?
+    /// Called when bytes have arrived, after the frames that they complete.
+    public var onArrival: (() -> Void)?
     /// The connection has ended. The error is nil after an orderly end. Called once, and never after this side's own
     /// ``close()``.
     public var onClose: ((CoterieError?) -> Void)?
@@ -39,11 +46,13 @@ public final class FrameLink {
     }
 
     public func send(kind: UInt8, channel: UInt32 = 0, payload: [UInt8] = []) {
+        sentBytes += FrameLink.headBytes + payload.count
         stream.write(frame: kind, channel, payload)
     }
 
     public func close() {
         onFrame = nil
+        onArrival = nil
         onClose = nil
         onEstablished = nil
         stream.close()
@@ -54,11 +63,13 @@ public final class FrameLink {
     public func becomeRaw() -> (stream: SecureStream, pending: [UInt8]) {
         raw = true
         onFrame = nil
+        onArrival = nil
         onClose = nil
         return (stream, decoder.takePending())
     }
 
     private func received(_ bytes: UnsafeRawBufferPointer) {
+        receivedBytes += bytes.count
         decoder.feed(raw: bytes)
         do {
             while !raw, let onFrame, let frame = try decoder.next() { onFrame(frame) }
@@ -70,6 +81,7 @@ public final class FrameLink {
         if !raw, onFrame == nil, decoder.pendingBytes > FrameLink.unheardBytes {
             finish(CoterieError(.badInput, "more than \(FrameLink.unheardBytes) bytes before the service answered"))
         }
+        onArrival?()
     }
 
     private func finish(_ error: CoterieError?) {

@@ -37,6 +37,9 @@ final class ClientServer {
     /// Maximum size of the answers queued for a peer that does not read them. While answers are queued, the node reads
     /// no further requests from that peer; above this limit it closes the connection.
     static let answerLimit = 64 << 20
+    /// While requests arrive over the network, the node confirms them after this many bytes and this much time. That is
+    /// sooner than a client suspects a frozen node.
+    private static let confirmationStep: (bytes: Int, time: TimeSpan) = (2 << 10, .milliseconds(200))
 
     private let loop: EventLoop
     private var key: any AccessKey
@@ -107,6 +110,7 @@ final class ClientServer {
         /// Whether this is one of the pod's connections for large frames.
         var isLarge = false
         var channels: Set<UInt32> = []
+        fileprivate var confirmed: (bytes: Int, at: MonotonicTime) = (0, .zero)
         init(number: UInt64, link: FrameLink, authority: Authority) {
             self.number = number
             self.link = link
@@ -305,6 +309,18 @@ final class ClientServer {
         connection.open = true
         raiseFrameLimit(connection)
         connection.link.send(kind: FrameKind.welcome.rawValue, payload: answer.encoded)
+        guard connection.link.stream.isEncrypted else { return }
+        connection.link.onArrival = { [weak self, number = connection.number] in self?.confirmArrival(on: number) }
+    }
+
+    private func confirmArrival(on number: UInt64) {
+        guard let connection = connections[number], !connection.link.stream.isCongested else { return }
+        let received: Int = connection.link.receivedBytes
+        guard received - connection.confirmed.bytes >= ClientServer.confirmationStep.bytes,
+            loop.now - connection.confirmed.at >= ClientServer.confirmationStep.time
+        else { return }
+        connection.confirmed = (received, loop.now)
+        connection.link.send(kind: FrameKind.present.rawValue, channel: Confirmations.channel(confirming: received))
     }
 
     private func refuseOverShare(_ connection: Connection, _ credential: CredentialID) {

@@ -72,6 +72,7 @@ package final class ImageConnection {
     private func take(_ message: ImageMessage) {
         let store = store
         switch message {
+        case .wanted([]): stream.write(ImageMessage.missing([]).encoded)
         case .wanted(let digests):
             work {
                 .success(digests.filter { !store.claimBlob($0) })

@@ -8,6 +8,7 @@ import Glibc
 import Images
 import Model
 import Protocol
+import Transport
 import Wire
 
 /// One stream to one node. Confined to the event loop. One request at a time.
@@ -22,6 +23,9 @@ final class ImageStream {
     private let silence: LoopTimer
     private var decoder = FrameDecoder(limit: ImageMessage.frameBytes)
     private var arrived: [ImageMessage] = []
+    private var window: UploadWindow = UploadWindow()
+    /// The size of each piece of a blob that the node has yet to confirm.
+    private var unconfirmed: FIFO<Int> = FIFO()
     private var end: CoterieError?
     private var waiting: CheckedContinuation<Void, Never>?
 
@@ -108,8 +112,8 @@ final class ImageStream {
         return Set(digests)
     }
 
-    /// Uploads a blob to the node. `sent` is called with the size of each piece.
-    func put(_ blob: ImageBlob, _ source: ImageLayout.Source, sent: (Int) -> Void) async throws(CoterieError) {
+    /// Uploads a blob to the node. `confirmed` is called with the size of each piece that the node has written.
+    func put(_ blob: ImageBlob, _ source: ImageLayout.Source, confirmed: (Int) -> Void) async throws(CoterieError) {
         try await send(.put(blob.digest, size: blob.size))
         switch source {
         case .bytes(let bytes):
@@ -119,7 +123,9 @@ final class ImageStream {
             guard descriptor >= 0 else { throw CoterieError(.failed, "cannot read \(path): \(errnoText())") }
             defer { Glibc.close(descriptor) }
             var left = blob.size
-            while left > 0, arrived.isEmpty {
+            while left > 0 {
+                while !arrived.isEmpty || window.room(now: loop.now) == 0 { confirmed(try await nextConfirmation()) }
+                if let end { throw end }
                 let limit = min(left, UInt64(ImageMessage.pieceBytes))
                 let piece = await loop.blocking { () -> [UInt8] in
                     var piece = [UInt8](repeating: 0, count: Int(limit))
@@ -129,11 +135,27 @@ final class ImageStream {
                 }
                 guard !piece.isEmpty else { throw CoterieError(.badInput, "\(path) is shorter than its image says") }
                 left -= UInt64(piece.count)
+                window.sent(piece.count)
+                unconfirmed.append(piece.count)
                 try await send(.bytes(piece))
-                sent(piece.count)
+                // `stored` confirms the last piece.
+                if left > 0 { try await send(.wanted([])) }
             }
         }
+        while unconfirmed.count > 1 { confirmed(try await nextConfirmation()) }
         guard case .stored = try await next() else { throw unexpected() }
+        if let count = takeConfirmedPiece() { confirmed(count) }
+    }
+
+    private func nextConfirmation() async throws(CoterieError) -> Int {
+        guard case .missing = try await next(), let count = takeConfirmedPiece() else { throw unexpected() }
+        return count
+    }
+
+    private func takeConfirmedPiece() -> Int? {
+        guard let count = unconfirmed.popFirst() else { return nil }
+        window.confirmed(count, now: loop.now)
+        return count
     }
 
     /// Fetches a blob from the node.

@@ -44,6 +44,7 @@ final class WebExchange {
     private var inbound: [UInt8] = []
     private var dropped = 0
     private var progress: (bytes: Int, since: MonotonicTime)
+    private var confirmations: BodyConfirmations?
 
     private var response: HTTPResponse?
     private var isStream = false
@@ -59,6 +60,7 @@ final class WebExchange {
         self.link = link
         self.server = server
         progress = (0, server.loop.now)
+        confirmations = BodyConfirmations(for: request, descriptor: connection.descriptor)
     }
 
     private var declaredLength: Int { request.header("content-length").map { Int($0) ?? .max } ?? 0 }
@@ -173,6 +175,7 @@ final class WebExchange {
         defer { changed.signal() }
         if let piece {
             progress.bytes += piece.count
+            confirmations?.count(piece.count)
             guard response == nil else {
                 dropped += piece.count
                 return dropped <= WebExchange.drainLimit
@@ -193,7 +196,9 @@ final class WebExchange {
         return true
     }
 
+    /// Called every second.
     func checkPace(now: MonotonicTime) {
+        if !isLost, !hasWholeBody { confirmations?.confirm() }
         if isSuspended || hasWholeBody || progress.bytes >= WebExchange.pace.bytes {
             progress = (0, now)
         } else if now - progress.since > WebExchange.pace.time {
@@ -270,6 +275,8 @@ final class WebExchange {
         if !headers.contains(where: { $0.name == "Content-Security-Policy" }) {
             headers.append(("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'"))
         }
+        // Tells the client that its next body will be confirmed. No interim response may follow.
+        if let received = confirmations.take()?.received { headers.append((BodyConfirmations.header, "\(received)")) }
         for (name, value) in headers { MHD_add_response_header(made, name, value) }
         return MHD_queue_response(link, UInt32(response.status), made) == coterie_http_yes
     }
