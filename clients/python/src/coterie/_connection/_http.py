@@ -18,6 +18,7 @@ from urllib.parse import quote, urlsplit
 from .._errors import CoterieError
 from ._dial import CONNECT_SECONDS, dial
 from ._discovery import is_safe_url
+from ._sender import RECEIVED, Sender
 from ._ssh import SSH
 from ._ssh_address import is_ssh
 from ._tunnel import tunnel
@@ -72,10 +73,10 @@ def _trusting(authority: str) -> ssl.SSLContext:
 
 
 class _Reader(io.RawIOBase):
-    """Stands for the socket of a `Response`."""
+    """Stands for the socket of a `Response`, of which `start` has been read already."""
 
-    def __init__(self, connection: socket.socket, timeout: float, watch: Watch) -> None:
-        self._connection, self._timeout, self._watch = connection, timeout, watch
+    def __init__(self, connection: socket.socket, start: bytes, timeout: float, watch: Watch) -> None:
+        self._connection, self._start, self._timeout, self._watch = connection, io.BytesIO(start), timeout, watch
 
     def makefile(self, mode: str) -> io.BufferedReader:
         return io.BufferedReader(self)
@@ -84,7 +85,7 @@ class _Reader(io.RawIOBase):
         return True
 
     def readinto(self, buffer: Any) -> int:
-        if size := self._watch.call(self._connection, self._timeout, self._connection.recv_into, buffer):
+        if size := self._start.readinto(buffer) or self._watch.call(self._connection, self._timeout, self._connection.recv_into, buffer):
             self._watch.received_at = time.monotonic()
             self._watch.count(size)
         return size
@@ -179,22 +180,29 @@ class Connections:
     ) -> Iterator[Response]:
         """`url` is the node's, and `target` the encoded path and query.
 
-        Raises `noCluster` if the connection fails, or moves no bytes for `timeout` seconds.
+        Raises `noCluster` if the connection fails, or for `timeout` seconds neither moves bytes nor has any confirmed.
         """
         watch = watch or Watch()
         watch.traffic = self._traffic.setdefault(url, watch.traffic)
         connection, response = self._connect(url, timeout, watch), None
+        sender = Sender(connection, timeout, watch)
         try:
             watch.is_connected = True
             connection.settimeout(STEP_SECONDS)
-            is_sent = _send(connection, url, _message(url, method, target, headers, body), timeout, watch)
+            for data in _message(url, method, target, headers, sender.counting(body)):
+                with _network(url):
+                    if not (is_sent := sender.send(data)):
+                        break
             with _network(url):
-                response = Response(cast(socket.socket, _Reader(connection, timeout, watch)))
+                start = sender.await_answer()
+                sender.close()
+                response = Response(cast(socket.socket, _Reader(connection, start, timeout, watch)))
                 response.url = url
                 response.begin()
-            watch.traffic.has_answered = True
+            watch.traffic.has_answered, watch.traffic.window.applies = True, RECEIVED in response.headers
             yield response
         finally:
+            sender.close()
             watch.is_connected = False
             if response:
                 response.close()
@@ -211,7 +219,7 @@ def _message(url: str, method: str, target: str, headers: Mapping[str, str], bod
             raise CoterieError("badInput", f"the value of the header {name} has a line break; check the token")
     parts = urlsplit("//localhost" if is_ssh(url) else url)
     head = f"{method} {quote(parts.path, safe='/%')}{target} HTTP/1.1\r\nHost: {parts.netloc.rpartition('@')[2]}\r\n"
-    head += "".join([f"{name}: {value}\r\n" for name, value in headers.items()])
+    head += f"Connection: keep-alive, {RECEIVED}\r\n" + "".join([f"{name}: {value}\r\n" for name, value in headers.items()])
     if isinstance(body, bytes):
         yield f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body
     elif "Content-Length" in headers:
@@ -221,18 +229,3 @@ def _message(url: str, method: str, target: str, headers: Mapping[str, str], bod
         yield f"{head}Transfer-Encoding: chunked\r\n\r\n".encode()
         yield from (b"%x\r\n%b\r\n" % (len(chunk), chunk) for chunk in body if chunk)
         yield b"0\r\n\r\n"
-
-
-def _send(connection: socket.socket, url: str, message: Iterable[bytes], timeout: float, watch: Watch) -> bool:
-    """Returns False if the node has stopped reading. Its answer may then say why."""
-    for data in message:
-        with _network(url):
-            try:
-                rest = memoryview(data)
-                while rest:
-                    watch.check()
-                    watch.count(size := watch.call(connection, timeout, connection.send, rest[:_BLOCK_BYTES]))
-                    rest, watch.sent_at = rest[size:], time.monotonic()
-            except (ConnectionError, ssl.SSLError):
-                return False
-    return True

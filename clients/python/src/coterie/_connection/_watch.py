@@ -11,8 +11,10 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, TypeVar
+
+from ._upload_window import UploadWindow
 
 if sys.platform == "linux":
     import fcntl
@@ -36,6 +38,7 @@ class Traffic:
 
     transferred_at: float = -math.inf
     has_answered: bool = False
+    window: UploadWindow = field(default_factory=UploadWindow)
 
 
 def _unsent(connection: socket.socket) -> int:

@@ -1,6 +1,7 @@
 """Sends input and files without the pieces that the caller's jobs have stored before, and compressed if the node is remote.
 
-The pieces are those that the nodes index: each MiB of an input, or of a file in an archive.
+The pieces are those that the nodes index: each MiB of an input, or of a file in an archive. So an upload that has broken
+continues after the pieces that were stored.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import tarfile
 import tempfile
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
 from typing import IO, Any, NamedTuple, cast
 
 from .._connection._http import is_compressible, is_remote
@@ -32,6 +34,10 @@ _DIGESTS_PER_REQUEST = 4096
 _PREPARED_BYTES = 32 << 20
 _LEAST_SAVING = 0.125
 _NAMED = 1 << 31
+#: Nodes store 2 MiB at a time, so a shorter attempt has left nothing to continue from.
+_RESUMED_BYTES = 3 << 20
+#: After this many breaks in a row that left no new pieces, an upload is repeated like any request, within that one's time limit.
+_FRUITLESS_BREAKS = 3
 
 
 class _Stretch(NamedTuple):
@@ -75,12 +81,54 @@ def _stretch(data: bytes, is_content: bool = True) -> _Stretch:
     return _Stretch(len(data), hashlib.sha256(data).digest(), zlib.crc32(data), is_content and len(data) >= _SMALLEST_PIECE_BYTES)
 
 
-def _known(transport: Transport, job: str, stretches: Iterable[_Stretch]) -> set[bytes]:
+class _Broken(Exception):
+    """An attempt has failed after nodes may have stored a part of it."""
+
+
+class _Resumable:
+    """A body that raises `_Broken` instead of beginning again after a long attempt."""
+
+    def __init__(self, body: Body) -> None:
+        self._body, self.size, self._taken = body, body.size, 0
+
+    @property
+    def headers(self) -> dict[str, str]:
+        return self._body.headers
+
+    def chunks(self) -> Iterator[bytes]:
+        def counted() -> Iterator[bytes]:
+            for chunk in self._body.chunks():
+                self._taken += len(chunk)
+                yield chunk
+
+        if self._taken >= _RESUMED_BYTES:
+            raise _Broken
+        self._taken = 0
+        return counted()
+
+
+@dataclass
+class _Progress:
+    """What the attempts of one upload have achieved."""
+
+    has_broken: bool = False
+    most_known: int = 0
+    fruitless_breaks: int = 0
+
+    def note_known(self, count: int) -> None:
+        if count > self.most_known:
+            self.most_known, self.fruitless_breaks = count, 0
+
+    def watching(self, body: Body) -> Body:
+        return _Resumable(body) if self.fruitless_breaks < _FRUITLESS_BREAKS else body
+
+
+def _known(transport: Transport, job: str, stretches: Iterable[_Stretch], waits: bool = False) -> set[bytes]:
     digests = list(dict.fromkeys(stretch.sha256 for stretch in stretches if stretch.is_piece))
     known: set[bytes] = set()
     for start in range(0, len(digests), _DIGESTS_PER_REQUEST):
         asked = digests[start : start + _DIGESTS_PER_REQUEST]
-        answer = transport.call("POST", f"{job}/known", {"sha256": [digest.hex() for digest in asked]}, timeout=0)
+        answer = transport.call("POST", f"{job}/known", {"sha256": [digest.hex() for digest in asked]}, timeout=None if waits else 0)
         known.update(itertools.compress(asked, answer["known"]))
     return known
 
@@ -154,15 +202,18 @@ def _decompressed_body(transport: Transport, job: str, upload: Upload) -> _Piece
     return _PieceBody(upload, opened, stretches, known) if is_enough else None
 
 
-def _shorter_bodies(transport: Transport, job: str, upload: Upload) -> Iterator[tuple[str, _PieceBody]]:
+def _shorter_bodies(transport: Transport, job: str, upload: Upload, progress: _Progress) -> Iterator[tuple[str, _PieceBody]]:
     stretches = _stretches(upload)
     try:
+        known = _known(transport, job, stretches, waits=progress.has_broken)
         decompressed = _decompressed_body(transport, job, upload)
-        known = _known(transport, job, stretches)
-    except CoterieError:  # An outage, which the upload itself waits for.
-        return
+    except CoterieError as error:
+        if progress.has_broken and error.code == "noCluster":
+            raise
+        return  # An outage, which the upload itself waits for.
+    progress.note_known(len(known))
     # A known piece may belong to a job that is being deleted, and then the upload starts again. A small saving is not worth that.
-    if sum(stretch.size for stretch in stretches if stretch.sha256 in known) < upload.size * _LEAST_SAVING:
+    if not progress.has_broken and sum(stretch.size for stretch in stretches if stretch.sha256 in known) < upload.size * _LEAST_SAVING:
         known = set()
     if decompressed:
         yield "decompressed", decompressed
@@ -172,12 +223,22 @@ def _shorter_bodies(transport: Transport, job: str, upload: Upload) -> Iterator[
 
 def send(transport: Transport, job: str, part: str, upload: Upload, query: Mapping[str, str | int]) -> Any:
     """Puts the `input` or the `files` of the job with this path, and returns the answer."""
+    progress = _Progress()
+    while True:
+        try:
+            return _send_missing(transport, job, part, upload, query, progress)
+        except _Broken:
+            progress.has_broken = True
+            progress.fruitless_breaks += 1
+
+
+def _send_missing(transport: Transport, job: str, part: str, upload: Upload, query: Mapping[str, str | int], progress: _Progress) -> Any:
     for _ in range(_OFFERS if upload.size >= _OFFERED_BYTES else 0):
         is_piece_gone = False
-        for form, body in _shorter_bodies(transport, job, upload):
+        for form, body in _shorter_bodies(transport, job, upload, progress):
             try:
                 with body.prepared() as prepared:
-                    return transport.call("PUT", f"{job}/{part}", prepared, query={**query, "pieces": form})
+                    return transport.call("PUT", f"{job}/{part}", progress.watching(prepared), query={**query, "pieces": form})
             except CoterieError as error:
                 # A piece has been removed meanwhile, or the node does not take this form. Only the message tells that from bad data.
                 is_piece_gone = error.code == "notFound"
@@ -185,4 +246,4 @@ def send(transport: Transport, job: str, part: str, upload: Upload, query: Mappi
                     raise
         if not is_piece_gone:
             break
-    return transport.call("PUT", f"{job}/{part}", upload, query=query)
+    return transport.call("PUT", f"{job}/{part}", progress.watching(upload), query=query)
