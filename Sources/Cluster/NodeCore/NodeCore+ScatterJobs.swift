@@ -175,7 +175,8 @@ extension NodeCore {
         let job: ScatterJob = withStandardError ? whole : whole.withoutStandardError
         let pods = job.state.isTerminal ? [] : state.scheduling.pods(ownedBy: .gather(id))
         var document = job.document(
-            pods: pods.map(\.name), state.scheduling, now: presentLogTime, census: census, among: state.scatter)
+            pods: pods.map(\.name), state.scheduling, now: presentLogTime, census: census, among: state.scatter,
+            watch: jobWatch)
         if !withStandardError, whole.hasStandardError { document = document.adding("stderrWithheld", true) }
         guard !pods.isEmpty else { return document }
         // The job's root pod uses the following fields to decide how long to wait for a leaf pod that has gone silent.

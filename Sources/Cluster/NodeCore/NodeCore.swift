@@ -45,6 +45,7 @@ public struct NodeCore: Sendable {
     package internal(set) var state: ReplicatedState
     var router: CommandRouter
     var reconciler = Reconciler()
+    package internal(set) var jobWatch: JobWatch = JobWatch()
     let censuses: CensusCache = CensusCache()
     var orders = AdminRequests()
     var podReports = PodReportQueue()

@@ -514,6 +514,7 @@ extension NodeCore {
         checkWorkerKind()
         forgetContainerWorkers()
         tendPodNetwork()
+        watchJobs()
         let chores: [Reconciler.Effect] = housekeeping()
         router.favour(reconciler.workloads.favouredPods)
         for effect in chores {

@@ -65,6 +65,7 @@ extension Query {
         case .scatterRecord(let id, let segments, let batches): join("scatter", id, "\(segments)", "\(batches)")
         case .ownArchive(let digest): join("own-archive", digest)
         case .ownPod: "own-pod"
+        case .ownHeartbeat: "own-heartbeat"
         case .notice(let container, let kind, let text):
             join("own-pod", kind.pathSegment, container, text.isEmpty ? nil : text)
         case .ownTraffic(let traffic): join("own-traffic", String(decoding: traffic.document.utf8, as: UTF8.self))
@@ -123,7 +124,7 @@ extension Query {
     private static let plain: [String: Query] = {
         let all: [Query] = [
             .status, .problems, .members, .leader, .version, .raft, .metrics, .keys, .credentials, .snapshot,
-            .queueTotals, .tubeUse, .elections, .pods, .volumeClaims, .services, .images, .ownPod,
+            .queueTotals, .tubeUse, .elections, .pods, .volumeClaims, .services, .images, .ownPod, .ownHeartbeat,
             .traffic(isLocal: false), .flows(.cluster),
         ]
         return Dictionary(uniqueKeysWithValues: all.map { ($0.path, $0) } + [("reservations", .reservations(after: 0))])

@@ -17,12 +17,15 @@ public protocol ProgressSource: AnyObject {
     var traffic: ServiceTraffic? { get }
     /// What the container has done with its input. The node decides from that whether a flow is in trouble.
     var flows: [FlowAccount] { get }
+    /// The pause between the heartbeats that the node expects; nil if it expects none.
+    var heartbeatInterval: TimeSpan? { get }
 }
 
 extension ProgressSource {
     public var activeNotices: ActiveNotices { [:] }
     public var traffic: ServiceTraffic? { nil }
     public var flows: [FlowAccount] { [] }
+    public var heartbeatInterval: TimeSpan? { nil }
 }
 
 /// Decides what to tell the node, and when. No I/O.
@@ -72,6 +75,7 @@ public final class ProgressReporter {
     private var schedule: NoticeSchedule = NoticeSchedule()
     private var lastTraffic: MonotonicTime?
     private var nextFlows: MonotonicTime = .zero
+    private var nextHeartbeat: MonotonicTime = .zero
     /// The client for the pod's node, created for the first report.
     private var node: ClusterClient?
 
@@ -94,6 +98,10 @@ public final class ProgressReporter {
     }
 
     private func report() {
+        if let interval = source.heartbeatInterval, loop.now >= nextHeartbeat {
+            nextHeartbeat = loop.now + interval
+            send(.ownHeartbeat)
+        }
         for (kind, text) in schedule.due(source.activeNotices, now: loop.now) {
             send(.notice(container: container, kind, text: text))
         }

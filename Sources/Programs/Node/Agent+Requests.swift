@@ -62,6 +62,7 @@ extension Agent {
             return { self.findAttempts(parameters, isLocal: isLocal, for: id, authority) }
         case .ownArchive(let digest): return respond(self.ownArchive(digest, of: authority))
         case .ownPod: return respond(self.ownPod(of: authority))
+        case .ownHeartbeat: return respond(self.ownPod(of: authority, note: self.pods.noteHeartbeat))
         case .notice(let container, let kind, let text):
             return respond(
                 self.ownPod(of: authority) { self.pods.note(kind, of: $0, container: container, text: text) })

@@ -375,6 +375,7 @@ public final class Agent {
             self?.keepStreams()
             self?.followAccess()
             self?.followScatterJobs()
+            if let self { pods.watchSilence(core.silenceRules) }
             self?.followLogs()
             self?.followUsage()
             self?.followHandover()

@@ -37,6 +37,12 @@ extension PodAgent {
         }
     }
 
+    package func noteHeartbeat(of pod: String) {
+        if let key = machine.latestRun(of: pod) { input(.heartbeat(key)) }
+    }
+
+    package func watchSilence(_ rules: SilenceRules) { input(.watchSilence(rules)) }
+
     /// Reports the pods whose containers have recovered.
     package func reviewNotices() {
         guard !machine.isStopping else { return }

@@ -45,7 +45,7 @@ extension ScatterJob {
     ///   - jobs: the state in which to look up the jobs that this job reads from, and those that read from it.
     public func document(
         pods: [String], _ scheduling: SchedulingMachine, now: UInt64, census: LeafCensus? = nil,
-        among jobs: ScatterJobMachine = ScatterJobMachine()
+        among jobs: ScatterJobMachine = ScatterJobMachine(), watch: JobWatch = JobWatch()
     ) -> JSONValue {
         var members = progress(now: now).document(id: id, state: state).objectValue ?? []
         var options = spec.shownOptions
@@ -82,10 +82,19 @@ extension ScatterJob {
         members += status.explanations + jobs.chainMembers(of: self)
         if reusedCount == 0 { members.text("cacheDifference", unlessEmpty: cacheDifference) }
         if state.isTerminal, hasReleasedResults { members.value("resultsRemoved", true) }
-        var waits: [WaitReason] = jobs.waitsForSources(of: self) + scheduling.waits(ofPods: pods) + self.waits
+        guard !state.isTerminal else { return .object(members) }
+        var waits: [WaitReason] = reportedWaits(pods: pods, scheduling, now: now, census: census, among: jobs)
+        if waits.isEmpty, let stall = watch.stall(of: self) { waits = [WaitReason(stall.text)] }
+        return .object(members + waits.gatherMembers)
+    }
+
+    /// The reasons to wait that the root, the pods and the leader's plan give.
+    public func reportedWaits(
+        pods: [String], _ scheduling: SchedulingMachine, now: UInt64, census: LeafCensus?, among jobs: ScatterJobMachine
+    ) -> [WaitReason] {
+        let waits: [WaitReason] = jobs.waitsForSources(of: self) + scheduling.waits(ofPods: pods) + self.waits
         let known: [String] = waits.map(\.text)
-        waits += census?.waits(of: id, now: now).filter { !known.contains($0) }.map { WaitReason($0) } ?? []
-        if !state.isTerminal { members += waits.gatherMembers }
-        return .object(members)
+        let planned: [String] = census.map { $0.silentPods(of: id) + $0.waits(of: id, now: now) } ?? []
+        return waits + planned.filter { !known.contains($0) }.map { WaitReason($0) }
     }
 }

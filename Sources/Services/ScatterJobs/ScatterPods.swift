@@ -193,7 +193,7 @@ public struct ScatterPods: Sendable {
 
     /// The uids of the temporarily rejected leaves whose delay is over, so that their nodes may be tried again.
     private mutating func expiredRejections(_ pods: some Sequence<PodRecord>, now: MonotonicTime) -> Set<UInt64> {
-        let rejected: [UInt64] = pods.filter { $0.status.reason == UnenforcedLimits.passing.reason }.map(\.uid)
+        let rejected: [UInt64] = pods.filter { UnenforcedLimits.passing.reasons.contains($0.status.reason) }.map(\.uid)
         rejectedSince = Dictionary(rejected.map { ($0, rejectedSince[$0] ?? now) }) { $1 }
         return Set(rejectedSince.filter { now - $0.value >= UnenforcedLimits.passing.delay }.keys)
     }

@@ -11,8 +11,12 @@ struct UnenforcedLimits {
         "NoRoomForFiles": "no node has room for the job's files",
         "DirectoryNotShared": "no node can run the job in its directory",
     ]
-    /// The status reason of a temporary rejection, and the delay after which the node is tried again.
-    static let passing: (reason: String, delay: TimeSpan) = ("FileCacheFull", .seconds(10))
+    /// The status reasons of temporary rejections, and the delay after which the node is tried again. A leaf that was
+    /// killed for its silence stays for that time too. Its root then sees that it has ended, and does not take a new leaf
+    /// of the same name for one that had only lost its link.
+    static let passing: (reasons: Set<String>, delay: TimeSpan) = (
+        ["FileCacheFull", PodStatus.unresponsive], .seconds(10)
+    )
 
     /// The rejected leaves. They are kept, so that their nodes are not tried again.
     let leaves: [PodRecord]
@@ -34,7 +38,8 @@ struct UnenforcedLimits {
     }
 
     static func rejected(_ pod: PodRecord) -> Bool {
-        pod.status.phase == .failed && (failures[pod.status.reason] != nil || pod.status.reason == passing.reason)
+        pod.status.phase == .failed
+            && (failures[pod.status.reason] != nil || passing.reasons.contains(pod.status.reason))
     }
 }
 

@@ -16,6 +16,7 @@ extension ProblemList {
             $0.isHeld
                 || $0.state == .running && time.hasLasted(since: time.wall(ofLog: $0.startedAt))
                     && ($0.status.running == 0 || !$0.status.waiting.isEmpty)
+                || census?.silentPods(of: $0.id).isEmpty == false
         }
         return jobs.filter { $0.state == .failed }.map(failure)
             + stalled.compactMap { wait(of: $0, pods: state.scheduling.pods(ownedBy: .gather($0.id))) }
@@ -89,7 +90,16 @@ extension ProblemList {
         }
         var blockers: [String] = hasLeaf ? [] : state.scheduling.blockers(ofPods: pods.map(\.name))
         if !hasLeaf { blockers += census?.waits(of: job.id, now: time.log).filter { !blockers.contains($0) } ?? [] }
-        let reasons: [String] = (blockers + [job.status.waiting]).filter { !$0.isEmpty }
+        var reasons: [String] = ((census?.silentPods(of: job.id) ?? []) + blockers + [job.status.waiting])
+            .filter { !$0.isEmpty }
+        if reasons.isEmpty, let stall = jobWatch.stall(of: job), !stall.isExpected,
+            job.reportedWaits(
+                pods: pods.map(\.name), state.scheduling, now: time.log, census: census, among: state.scatter
+            )
+            .isEmpty
+        {
+            reasons = [stall.text]
+        }
         guard !reasons.isEmpty else { return nil }
         return Problem(
             kind: .scatterWaiting, object: ("Gather", job.id), source: .gather(job.id),

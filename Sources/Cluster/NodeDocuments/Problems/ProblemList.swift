@@ -40,6 +40,7 @@ struct ProblemList {
     var silent: Set<NodeID> = []
     var workerProblems: [Problem] = []
     var tunnels: [TunnelFault] = []
+    var jobWatch: JobWatch = JobWatch()
     var showsStandardError: (ScatterJob) -> Bool = { _ in true }
 
     /// `{"total","items":[…],"notices":{"total","items":[…]}}`. Notices are counted separately, because monitoring
@@ -81,7 +82,8 @@ extension NodeCore {
         let list = ProblemList(
             state: state, nodes: nodeFaults(time), time: time, census: leafCensus, stores: stores, flows: flows,
             shippers: shippers, silent: Set(silentNodes.keys), workerProblems: workerProblems(time), tunnels: tunnels,
-            showsStandardError: { showsStandardError(ofJob: $0.id, owner: $0.owner, to: authority) })
+            jobWatch: jobWatch, showsStandardError: { showsStandardError(ofJob: $0.id, owner: $0.owner, to: authority) }
+        )
         return .success(list.document { AccessTable.verdict(on: .query($0), by: authority, state) == .allowed })
     }
 }

@@ -6,9 +6,11 @@ import PatternKit
 import ScatterClient
 import ScatterCore
 import ScatterJobs
+import Scheduling
 
-public final class GatherLeaf: SuppliedContainer {
+public final class GatherLeaf: SuppliedContainer, ProgressSource {
     public var onExit: ((Int32) -> Void)?
+    public let heartbeatInterval: TimeSpan? = SilenceRules.heartbeatInterval
 
     private let loop: EventLoop
     private let options: GatherLeafOptions

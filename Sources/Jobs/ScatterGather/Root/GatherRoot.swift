@@ -10,9 +10,11 @@ import PatternKit
 import ScatterClient
 import ScatterCore
 import ScatterJobs
+import Scheduling
 
 public final class GatherRoot: SuppliedContainer, ProgressSource {
     public var onExit: ((Int32) -> Void)?
+    public let heartbeatInterval: TimeSpan? = SilenceRules.heartbeatInterval
     public var activeNotices: ActiveNotices {
         dispatcher?.machine.straggler(now: loop.now).map { [.slowShard: $0] } ?? [:]
     }
