@@ -1,10 +1,10 @@
-"""Writes the files that are generated from codegen/job_options.py. Needs no build."""
+"""Writes the files that are generated from codegen/job_options.py and codegen/limits.py. Needs no build."""
 
 import argparse
 import sys
 from pathlib import Path
 
-from . import python_client, reference_page, retry, swift
+from . import limit_files, python_client, reference_page, retry, swift
 
 REPOSITORY = Path(__file__).resolve().parents[1]
 
@@ -14,7 +14,7 @@ def main() -> int:
     parser.add_argument("--check", action="store_true", help="write nothing, and exit with 1 if a file is out of date")
     only_checks: bool = parser.parse_args().check
     is_stale = False
-    for name, generate in (swift.FILES | retry.FILES | python_client.FILES | reference_page.FILES).items():
+    for name, generate in (swift.FILES | retry.FILES | python_client.FILES | reference_page.FILES | limit_files.FILES).items():
         path, text = REPOSITORY / name, generate()
         if path.exists() and path.read_text("utf-8") == text:
             continue

@@ -7,6 +7,7 @@ root and the leaves find it in their `ScatterGatherSpec`. With a row in `RETRY_O
 from dataclasses import replace
 
 from . import kinds
+from .limits import LIMITS
 from .schema import UNLIMITED, Absent, As, Client, DefaultSharder, Field, Heading, Option, Retry, Rule, Via
 
 CLI, MANIFEST, HTTP, SWIFT, PYTHON = Client
@@ -14,7 +15,7 @@ ALL = (CLI, MANIFEST, HTTP, SWIFT)
 DAY = 86_400_000
 
 #: These are also constants of `ScatterGatherSpec`.
-CONSTANTS = {"shardLimit": 1_000_000, "parallelLimit": 1_000, "defaultRetries": 3}
+CONSTANTS = {"shardLimit": LIMITS["shards"].maximum, "parallelLimit": LIMITS["leaves"].maximum, "defaultRetries": 3}
 SHARDS, ANY_TIME = (1, CONSTANTS["shardLimit"]), (1, 36_500 * DAY)
 ROOT_GROUPS = ("GatherFlags", "RecordFlags")
 

@@ -106,7 +106,7 @@ EXIT_CODES = Kind(
 )
 TEXTS = Kind(
     "[String]", Form("[String]"), Form(".list(.string, nonEmpty: true)", "$?.strings ?? []"),
-    Form(".list(.string, limit: 64)", "$?.arrayValue?.compactMap(\\.stringValue) ?? []"), Form("[String]"), Form("Sequence[str]", "list($)"),
+    Form(".list(.string, limit: Limit.listItems.maximum)", "$?.arrayValue?.compactMap(\\.stringValue) ?? []"), Form("[String]"), Form("Sequence[str]", "list($)"),
     expanded="$",
 )
 #: The ids of jobs. Python also takes the jobs themselves, and one in place of a list.

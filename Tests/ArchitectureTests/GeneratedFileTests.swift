@@ -2,7 +2,7 @@ import Foundation
 import Testing
 
 struct GeneratedFileTests {
-    @Test func generatedFilesFollowTheTableOfJobOptions() throws {
+    @Test func generatedFilesFollowTheirTables() throws {
         let (process, pipe) = (Process(), Pipe())
         process.executableURL = URL(fileURLWithPath: "/usr/bin/env")
         process.arguments = ["python3", "-B", "-m", "codegen", "--check"]

@@ -247,12 +247,12 @@ extension ClientRequest {
         var reader = ByteReader(bytes)
         let at = reader.position
         switch try reader.u8() {
-        case 1: self = .query(path: try reader.string(max: 4_096))
+        case 1: self = .query(path: try reader.string(max: .queryBytes))
         case 2: self = .command(try ClientCommand(decoding: &reader))
         case 3:
-            let text = try reader.slice(max: Limits.commandBytes)
+            let text = try reader.slice(max: .requestBytes)
             do { self = .admin(try JSONValue(parsing: text)) } catch { throw .invalid(at: at, what: "admin document") }
-        case 4: self = .watch(path: try reader.string(max: 4_096))
+        case 4: self = .watch(path: try reader.string(max: .queryBytes))
         default: throw .invalid(at: at, what: "request kind")
         }
         try reader.finish()

@@ -7,8 +7,6 @@ import Wire
 
 /// A command to run in a container.
 public struct ExecRequest: Hashable, Sendable {
-    /// Maximum number of words in the command.
-    static let words = 4_096
 
     /// The name of the container. Nil if the pod has only one container.
     public var container: String?
@@ -87,9 +85,9 @@ public enum ExecMessage: Hashable, Sendable {
         switch frame.kind {
         case 1:
             var request = ExecRequest(
-                container: try reader.optionalString(max: Limits.nameBytes), command: [], hasInput: false, terminal: nil
+                container: try reader.optionalString(max: .nameBytes), command: [], hasInput: false, terminal: nil
             )
-            for _ in 0..<(try reader.count(max: ExecRequest.words, itemBytes: 1)) {
+            for _ in 0..<(try reader.count(max: .execArguments, itemBytes: 1)) {
                 request.command.append(try reader.string(max: ExecMessage.frameBytes))
             }
             request.hasInput = try reader.bool()

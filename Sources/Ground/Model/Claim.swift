@@ -109,7 +109,7 @@ public enum Claim: Hashable, Sendable, CustomStringConvertible {
 extension Claim {
     /// Maximum length of the text of one claim, and number of claims of one client.
     public static let textBytes = 256
-    public static let limit = 64
+    public static let limit: Int = Limit.permissions.maximum
 
     /// Reads one claim. The error names the part that is wrong and what may stand there.
     public init(text: String) throws(CoterieError) {

@@ -27,7 +27,7 @@ public struct ConfigObject: Hashable, Sendable {
     public var data: [String: [UInt8]]
 
     /// The maximum size of the values of one object, before a Secret is encrypted. Kubernetes has the same limit.
-    public static let byteLimit = 1 << 20
+    public static let byteLimit: Int = Limit.configBytes.maximum
 
     public init(_ reference: ConfigReference, _ data: [String: [UInt8]]) {
         self.reference = reference

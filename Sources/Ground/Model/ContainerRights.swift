@@ -47,7 +47,7 @@ public struct ContainerRights: Hashable, Sendable {
 /// The groups that a pod's `securityContext` adds to those of each container with an image of its own.
 public struct PodGroups: Hashable, Sendable {
     /// The maximum number of supplemental groups.
-    public static let limit = 31
+    public static let limit: Int = Limit.groups.maximum
 
     /// `fsGroup`: this group also owns the pod's emptyDir volumes and its PersistentVolumeClaims.
     public var ofVolumes: UInt32?

@@ -29,6 +29,7 @@ extension JobOptions {
     /// Builds the job's specification, without checking the rules.
     /// - Parameter id: the job's name if the options have none.
     public func spec(id: String) throws(CoterieError) -> ScatterGatherSpec {
+        try checkLimits()
         var spec = ScatterGatherSpec(name: name ?? id, leaf: "", sharder: try sharder() ?? .lines(1))
         copy(into: &spec)
         spec.hasExplicitKeep = keep != nil
@@ -36,6 +37,19 @@ extension JobOptions {
         (spec.sharesSlots, spec.shardsAreFiles) = (parallel == nil, hasFileShards || hasRows)
         if let why = spec.cacheViolation { throw CoterieError(.badInput, why) }
         return spec
+    }
+
+    /// Refuses what is too large to be stored, before the client collects files or input.
+    private func checkLimits() throws(CoterieError) {
+        try Limit.variables.check(env.count)
+        for (name, value) in env.sorted(by: { $0.key < $1.key }) {
+            try Limit.keyBytes.check(name.utf8.count, in: "a variable's name")
+            try Limit.jobVariableBytes.check(value.utf8.count, in: name)
+        }
+        try Limit.labels.check(on.count, in: names([.on]))
+        for (option, jobs) in [(JobOption.each, each), (.after, after), (.fileFrom, fileFrom)] {
+            try Limit.sources.check(jobs.count, in: names([option]))
+        }
     }
 
     /// The way of splitting the input. Nil if the options choose none and the client has no fixed default.

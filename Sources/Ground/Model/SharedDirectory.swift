@@ -7,7 +7,7 @@ public struct SharedDirectory: Hashable, Sendable {
     /// ssh has logged in on each host. Only the replicated state sets it. It is no new field, so that earlier clients can
     /// read such a job.
     public static let sshAccount: String = "(ssh)"
-    public static let pathBytes: Int = 1_024
+    public static let pathBytes: Int = Limit.sharedPathBytes.maximum
 
     /// Empty for a job with the login environment, which runs under the account but in a directory of its own.
     public var path: String

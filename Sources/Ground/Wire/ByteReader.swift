@@ -5,6 +5,8 @@ import Model
 public enum WireError: Error, Hashable, Sendable, CustomStringConvertible {
     case truncated(at: Int)
     case tooLong(at: Int, length: Int, limit: Int)
+    /// A length that a user has chosen is too large.
+    case overLimit(Limit, found: Int)
     case invalid(at: Int, what: String)
     case trailingBytes(at: Int)
 
@@ -12,6 +14,7 @@ public enum WireError: Error, Hashable, Sendable, CustomStringConvertible {
         switch self {
         case .truncated(let at): "truncated at byte \(at)"
         case .tooLong(let at, let length, let limit): "length \(length) at byte \(at) is over the limit of \(limit)"
+        case .overLimit(let limit, let found): limit.complaint(found: found)
         case .invalid(let at, let what): "invalid \(what) at byte \(at)"
         case .trailingBytes(let at): "unexpected bytes after the end, at byte \(at)"
         }

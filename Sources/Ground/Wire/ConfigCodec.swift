@@ -8,15 +8,15 @@ extension ConfigReference {
     }
 
     public init(decoding reader: inout ByteReader) throws(WireError) {
-        self.init(try reader.bool() ? .secret : .configMap, try reader.string(max: 4_096))
+        self.init(try reader.bool() ? .secret : .configMap, try reader.string(max: .pathBytes))
     }
 }
 
 extension ConfigObject {
     /// The maximum number of values. A volume cannot have more files.
     public static let keyLimit = PodLimits.files
-    /// The maximum size of one value. It allows for the bytes that encryption adds to a Secret's value.
-    private static let valueBytes = byteLimit + 1_024
+    /// More than encryption adds to a Secret's value.
+    private static let sealBytes: Int = 1_024
 
     public func encode(into writer: inout ByteWriter) {
         reference.encode(into: &writer)
@@ -24,7 +24,9 @@ extension ConfigObject {
     }
 
     public init(decoding reader: inout ByteReader) throws(WireError) {
-        self.init(try ConfigReference(decoding: &reader), try reader.files(bytes: ConfigObject.valueBytes))
+        self.init(
+            try ConfigReference(decoding: &reader),
+            try reader.files(max: .configBytes, extraBytes: ConfigObject.sealBytes))
     }
 
     /// The object as a manifest, with the members in `metadata` added to its metadata, and `others` added at the top
@@ -64,14 +66,16 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    mutating func files(bytes: Int = PodLimits.specBytes) throws(WireError) -> [String: [UInt8]] {
+    mutating func files(max limit: Limit = .podBytes, extraBytes: Int = 0) throws(WireError) -> [String: [UInt8]] {
         var files: [String: [UInt8]] = [:]
         var last: String?
-        for _ in 0..<(try count(max: PodLimits.files, itemBytes: 2)) {
+        for _ in 0..<(try count(max: .files, itemBytes: 2)) {
             let at = position
-            let path = try string(max: 4_096)
+            let path = try string(max: .pathBytes)
             if let last, last >= path { throw .invalid(at: at, what: "order of files") }
-            files[path] = try array(max: bytes)
+            let content: ArraySlice<UInt8> = try slice(max: .requestBytes)
+            guard content.count <= limit.maximum + extraBytes else { throw .overLimit(limit, found: content.count) }
+            files[path] = Array(content)
             last = path
         }
         return files

@@ -197,7 +197,7 @@ private struct JSONParser {
     }
 
     mutating func value(depth: Int) throws(JSONError) -> JSONValue {
-        guard depth < 128 else { throw fail("nested too deeply") }
+        guard depth < Limit.jsonDepth.maximum else { throw fail(Limit.jsonDepth.complaint()) }
         space()
         guard let c = peek else { throw fail("unexpected end") }
         switch c {

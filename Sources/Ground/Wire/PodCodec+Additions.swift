@@ -47,12 +47,12 @@ extension PodSpec {
     mutating func decodeAdditions(from reader: inout ByteReader) throws(WireError) {
         for i in initContainers.indices { try initContainers[i].decodeAdditions(from: &reader) }
         for i in containers.indices { try containers[i].decodeAdditions(from: &reader) }
-        for _ in 0..<(try reader.count(max: PodLimits.labels, itemBytes: 2)) {
+        for _ in 0..<(try reader.count(max: .listEntries, itemBytes: 2)) {
             let address = try reader.string(max: 64)
             hostAliases.append(
-                HostAlias(address: address, names: try reader.strings(maxCount: PodLimits.labels, bytes: 1_024)))
+                HostAlias(address: address, names: try reader.strings(maxCount: .listEntries, bytes: .keyBytes)))
         }
-        for _ in 0..<(try reader.count(max: PodLimits.labels, itemBytes: 1)) {
+        for _ in 0..<(try reader.count(max: .listEntries, itemBytes: 1)) {
             affinity.nodes.append(try [LabelRequirement](decoding: &reader))
         }
         affinity.together = try Affinity.neighbours(from: &reader)
@@ -89,7 +89,7 @@ extension PodSpec {
         for i in initContainers.indices { try initContainers[i].decodeVersion5(from: &reader) }
         for i in containers.indices { try containers[i].decodeVersion5(from: &reader) }
         groups.ofVolumes = try reader.optional { (r: inout ByteReader) throws(WireError) in try r.u32() }
-        for _ in 0..<(try reader.count(max: PodGroups.limit, itemBytes: 4)) {
+        for _ in 0..<(try reader.count(max: .groups, itemBytes: 4)) {
             groups.supplemental.append(try reader.u32())
         }
     }
@@ -127,11 +127,11 @@ extension PodSpec {
     }
 
     mutating func decodeVersion6(from reader: inout ByteReader) throws(WireError) {
-        pullSecrets = try reader.strings(maxCount: PodLimits.labels, bytes: 1_024)
+        pullSecrets = try reader.strings(maxCount: .listEntries, bytes: .keyBytes)
         for i in volumes.indices {
             volumes[i].modes.standard = try reader.optional { (r: inout ByteReader) throws(WireError) in try r.u16() }
-            for _ in 0..<(try reader.count(max: PodLimits.files, itemBytes: 3)) {
-                let path = try reader.string(max: 4_096)
+            for _ in 0..<(try reader.count(max: .files, itemBytes: 3)) {
+                let path = try reader.string(max: .pathBytes)
                 volumes[i].modes.byPath[path] = try reader.u16()
             }
         }
@@ -183,9 +183,9 @@ extension LifecycleHook {
 extension Affinity {
     fileprivate static func neighbours(from reader: inout ByteReader) throws(WireError) -> [Neighbours] {
         var list: [Neighbours] = []
-        for _ in 0..<(try reader.count(max: PodLimits.labels, itemBytes: 2)) {
+        for _ in 0..<(try reader.count(max: .listEntries, itemBytes: 2)) {
             let labels = try [LabelRequirement](decoding: &reader)
-            list.append(Neighbours(labels: labels, place: try reader.string(max: 1_024)))
+            list.append(Neighbours(labels: labels, place: try reader.string(max: .keyBytes)))
         }
         return list
     }
@@ -203,15 +203,15 @@ extension [LabelRequirement] {
 
     fileprivate init(decoding reader: inout ByteReader) throws(WireError) {
         self.init()
-        for _ in 0..<(try reader.count(max: PodLimits.labels, itemBytes: 3)) {
-            let key = try reader.string(max: 1_024)
+        for _ in 0..<(try reader.count(max: .listEntries, itemBytes: 3)) {
+            let key = try reader.string(max: .keyBytes)
             let at = reader.position
             let relations = LabelRequirement.Relation.allCases
             let number = Int(try reader.u8())
             guard relations.indices.contains(number) else { throw .invalid(at: at, what: "relation of a label") }
             append(
                 LabelRequirement(
-                    key, relations[number], try reader.strings(maxCount: PodLimits.labels, bytes: 1_024)))
+                    key, relations[number], try reader.strings(maxCount: .listEntries, bytes: .keyBytes)))
         }
     }
 }

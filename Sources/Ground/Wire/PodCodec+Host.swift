@@ -45,12 +45,12 @@ extension Resources {
 
 extension SharedDirectory {
     fileprivate init(decoding reader: inout ByteReader) throws(WireError) {
-        let path: String = try reader.string(max: SharedDirectory.pathBytes)
+        let path: String = try reader.string(max: .sharedPathBytes)
         let identity: DirectoryIdentity? = try reader.optional { (r: inout ByteReader) throws(WireError) in
             DirectoryIdentity(inode: try r.varint(), changed: try r.varint())
         }
         self.init(path: path, identity: identity)
         account = try reader.string(max: Claim.textBytes)
-        owner = try reader.string(max: Limits.nameBytes)
+        owner = try reader.string(max: .nameBytes)
     }
 }

@@ -20,16 +20,14 @@ public enum PodLimits {
     public static let statusVersion: UInt8 = 4
     static let statusVersionWithoutUpdates: UInt8 = 3
     static let statusVersionWithoutFindings: UInt8 = 2
-    public static let containers = 64
-    public static let volumes = 64
-    public static let labels = 256
-    public static let environment = 1_024
-    public static let arguments = 1_024
+    public static let containers: Int = Limit.containers.maximum
+    public static let labels: Int = Limit.labels.maximum
+    public static let environment: Int = Limit.variables.maximum
     /// Maximum length of an argument, value or path, in bytes.
-    public static let textBytes = 128 << 10
-    public static let files = 1_024
+    public static let textBytes: Int = Limit.textBytes.maximum
+    public static let files: Int = Limit.files.maximum
     /// Maximum size of an encoded specification, including its files.
-    public static let specBytes = 1 << 20
+    public static let specBytes: Int = Limit.podBytes.maximum
 }
 
 extension PodSpec {
@@ -37,6 +35,12 @@ extension PodSpec {
         var writer = ByteWriter(capacity: 512)
         encode(into: &writer)
         return writer.bytes
+    }
+
+    /// Why a node could not read this pod; nil if it can. The decoder is the one place that has all limits of a pod.
+    public var decodingError: WireError? {
+        do { _ = try PodSpec(encoded: encoded) } catch { return error }
+        return nil
     }
 
     private var hasRequests: Bool {
@@ -84,16 +88,16 @@ extension PodSpec {
         guard (1...PodLimits.version).contains(version) else {
             throw .invalid(at: start, what: "version of a pod specification")
         }
-        self.init(name: try reader.string(max: Limits.nameBytes), containers: [])
+        self.init(name: try reader.string(max: .nameBytes), containers: [])
         labels = try reader.podMap()
         annotations = try reader.podMap()
-        for _ in 0..<(try reader.count(max: PodLimits.containers, itemBytes: 14)) {
+        for _ in 0..<(try reader.count(max: .containers, itemBytes: 14)) {
             initContainers.append(try ContainerSpec(decoding: &reader, version: version))
         }
-        for _ in 0..<(try reader.count(max: PodLimits.containers, itemBytes: 14)) {
+        for _ in 0..<(try reader.count(max: .containers, itemBytes: 14)) {
             containers.append(try ContainerSpec(decoding: &reader, version: version))
         }
-        for _ in 0..<(try reader.count(max: PodLimits.volumes, itemBytes: 2)) {
+        for _ in 0..<(try reader.count(max: .volumes, itemBytes: 2)) {
             volumes.append(try Volume(decoding: &reader))
         }
         let at = reader.position
@@ -101,8 +105,8 @@ extension PodSpec {
         restartPolicy = policy
         terminationGracePeriod = try reader.timeSpan()
         hostNetwork = try reader.bool()
-        hostname = try reader.optionalString(max: Limits.nameBytes)
-        nodeName = try reader.optionalString(max: Limits.nameBytes)
+        hostname = try reader.optionalString(max: .nameBytes)
+        nodeName = try reader.optionalString(max: .nameBytes)
         nodeSelector = try reader.podMap()
         activeDeadline = try reader.optional { (r: inout ByteReader) throws(WireError) in try r.timeSpan() }
         if version >= 4 { try decodeAdditions(from: &reader) }
@@ -110,9 +114,7 @@ extension PodSpec {
         if version >= 6 { try decodeVersion6(from: &reader) }
         if version >= 7 { try decodeVersion7(from: &reader) }
         let length = reader.position - start
-        guard length <= PodLimits.specBytes else {
-            throw .tooLong(at: start, length: length, limit: PodLimits.specBytes)
-        }
+        guard length <= PodLimits.specBytes else { throw .overLimit(.podBytes, found: length) }
     }
 }
 
@@ -188,7 +190,7 @@ extension ContainerStatus {
     }
 
     fileprivate init(decoding reader: inout ByteReader, version: UInt8) throws(WireError) {
-        let name = try reader.string(max: Limits.nameBytes)
+        let name = try reader.string(max: .nameBytes)
         let at = reader.position
         let state: State
         switch try reader.u8() {
@@ -250,22 +252,22 @@ extension ContainerSpec {
     }
 
     fileprivate init(decoding reader: inout ByteReader, version: UInt8) throws(WireError) {
-        self.init(name: try reader.string(max: Limits.nameBytes), image: try reader.string(max: 4_096))
-        command = try reader.strings(maxCount: PodLimits.arguments, bytes: PodLimits.textBytes)
-        arguments = try reader.strings(maxCount: PodLimits.arguments, bytes: PodLimits.textBytes)
-        workingDirectory = try reader.optionalString(max: 4_096)
-        for _ in 0..<(try reader.count(max: PodLimits.environment, itemBytes: 3)) {
-            let name = try reader.string(max: 4_096)
+        self.init(name: try reader.string(max: .nameBytes), image: try reader.string(max: .pathBytes))
+        command = try reader.strings(maxCount: .arguments, bytes: .textBytes)
+        arguments = try reader.strings(maxCount: .arguments, bytes: .textBytes)
+        workingDirectory = try reader.optionalString(max: .pathBytes)
+        for _ in 0..<(try reader.count(max: .variables, itemBytes: 3)) {
+            let name = try reader.string(max: .pathBytes)
             environment.append(EnvironmentVariable(name: name, value: try .init(decoding: &reader)))
         }
-        for _ in 0..<(try reader.count(max: 4 * PodLimits.volumes, itemBytes: 4)) {
+        for _ in 0..<(try reader.count(max: .mounts, itemBytes: 4)) {
             mounts.append(
                 VolumeMount(
-                    name: try reader.string(max: Limits.nameBytes), mountPath: try reader.string(max: 4_096),
-                    readOnly: try reader.bool(), subPath: try reader.optionalString(max: 4_096)))
+                    name: try reader.string(max: .nameBytes), mountPath: try reader.string(max: .pathBytes),
+                    readOnly: try reader.bool(), subPath: try reader.optionalString(max: .pathBytes)))
         }
-        for _ in 0..<(try reader.count(max: PodLimits.containers, itemBytes: 3)) {
-            ports.append(ContainerPort(name: try reader.optionalString(max: Limits.nameBytes), port: try reader.u16()))
+        for _ in 0..<(try reader.count(max: .ports, itemBytes: 3)) {
+            ports.append(ContainerPort(name: try reader.optionalString(max: .nameBytes), port: try reader.u16()))
         }
         resources.memoryBytes = try reader.amount()
         resources.cpuMilli = try reader.amount()
@@ -306,14 +308,14 @@ extension EnvironmentVariable.Source {
     fileprivate init(decoding reader: inout ByteReader) throws(WireError) {
         let at = reader.position
         switch try reader.u8() {
-        case 0: self = .literal(try reader.string(max: PodLimits.textBytes))
-        case 1: self = .field(try reader.string(max: 4_096))
+        case 0: self = .literal(try reader.string(max: .textBytes))
+        case 1: self = .field(try reader.string(max: .pathBytes))
         case 2:
             let object = try ConfigReference(decoding: &reader)
-            self = .key(try reader.string(max: 4_096), object, value: try reader.string(max: PodLimits.textBytes))
+            self = .key(try reader.string(max: .pathBytes), object, value: try reader.string(max: .textBytes))
         case 3:
             self = .resource(
-                try reader.string(max: 64), container: try reader.optionalString(max: Limits.nameBytes),
+                try reader.string(max: 64), container: try reader.optionalString(max: .nameBytes),
                 divisor: try reader.varint())
         default: throw .invalid(at: at, what: "source of an environment variable")
         }
@@ -335,8 +337,8 @@ extension ContainerRights {
         mustNotBeRoot = try reader.bool()
         hasReadOnlyRoot = try reader.bool()
         neverGainsRights = try reader.bool()
-        dropped = try reader.strings(maxCount: 64, bytes: 64)
-        added = try reader.strings(maxCount: 64, bytes: 64)
+        for _ in 0..<(try reader.count(max: .capabilities)) { dropped.append(try reader.string(max: 64)) }
+        for _ in 0..<(try reader.count(max: .capabilities)) { added.append(try reader.string(max: 64)) }
     }
 }
 
@@ -385,19 +387,19 @@ extension Probe.Action {
     init(decoding reader: inout ByteReader) throws(WireError) {
         let at = reader.position
         switch try reader.u8() {
-        case 0: self = .exec(try reader.strings(maxCount: PodLimits.arguments, bytes: PodLimits.textBytes))
+        case 0: self = .exec(try reader.strings(maxCount: .arguments, bytes: .textBytes))
         case 1: self = .tcp(port: try reader.u16())
-        case 2: self = .http(path: try reader.string(max: 4_096), port: try reader.u16())
+        case 2: self = .http(path: try reader.string(max: .pathBytes), port: try reader.u16())
         case 3:
-            let path = try reader.string(max: 4_096)
+            let path = try reader.string(max: .pathBytes)
             let port = try reader.u16()
             var headers: [Probe.Header] = []
-            for _ in 0..<(try reader.count(max: PodLimits.labels, itemBytes: 2)) {
+            for _ in 0..<(try reader.count(max: .listEntries, itemBytes: 2)) {
                 headers.append(
-                    Probe.Header(name: try reader.string(max: 4_096), value: try reader.string(max: 4_096)))
+                    Probe.Header(name: try reader.string(max: .pathBytes), value: try reader.string(max: .pathBytes)))
             }
             self = .http(path: path, port: port, headers: headers)
-        case 4: self = .grpc(port: try reader.u16(), service: try reader.string(max: 4_096))
+        case 4: self = .grpc(port: try reader.u16(), service: try reader.string(max: .pathBytes))
         default: throw .invalid(at: at, what: "probe")
         }
     }
@@ -410,7 +412,7 @@ extension Volume {
     }
 
     init(decoding reader: inout ByteReader) throws(WireError) {
-        self.init(name: try reader.string(max: Limits.nameBytes), source: try Source(decoding: &reader, isPart: false))
+        self.init(name: try reader.string(max: .nameBytes), source: try Source(decoding: &reader, isPart: false))
     }
 }
 
@@ -455,24 +457,25 @@ extension Volume.Source {
         let at = reader.position
         switch try reader.u8() {
         case 0 where !isPart: self = .emptyDir(inMemory: try reader.bool(), sizeLimit: try reader.amount())
-        case 1 where !isPart: self = .hostPath(try reader.string(max: 4_096), type: try reader.optionalString(max: 64))
+        case 1 where !isPart:
+            self = .hostPath(try reader.string(max: .pathBytes), type: try reader.optionalString(max: 64))
         case 2: self = .files(try reader.files(), from: nil)
         case 3:
             var origin = FileOrigin(try ConfigReference(decoding: &reader))
-            origin.items = try reader.stringMap(maxCount: PodLimits.files, keyBytes: 4_096, valueBytes: 4_096)
+            origin.items = try reader.stringMap(maxCount: .files, keyBytes: .pathBytes, valueBytes: .pathBytes)
             origin.isOptional = try reader.bool()
             self = .files(try reader.files(), from: origin)
         case 4 where !isPart: self = .claim(try VolumeClaimUse(decoding: &reader))
         case 5:
             var fields: [String: EnvironmentVariable.Source] = [:]
-            for _ in 0..<(try reader.count(max: PodLimits.files, itemBytes: 3)) {
-                let path = try reader.string(max: 4_096)
+            for _ in 0..<(try reader.count(max: .files, itemBytes: 3)) {
+                let path = try reader.string(max: .pathBytes)
                 fields[path] = try EnvironmentVariable.Source(decoding: &reader)
             }
             self = .fields(fields)
         case 6 where !isPart:
             var parts: [Volume.Source] = []
-            for _ in 0..<(try reader.count(max: PodLimits.files, itemBytes: 2)) {
+            for _ in 0..<(try reader.count(max: .files, itemBytes: 2)) {
                 parts.append(try Volume.Source(decoding: &reader, isPart: true))
             }
             self = .projected(parts)
@@ -489,7 +492,7 @@ extension ByteReader {
     }
 
     fileprivate mutating func podMap() throws(WireError) -> [String: String] {
-        try stringMap(maxCount: PodLimits.labels, keyBytes: 1_024, valueBytes: PodLimits.textBytes)
+        try stringMap(maxCount: .labels, keyBytes: .keyBytes, valueBytes: .textBytes)
     }
 }
 

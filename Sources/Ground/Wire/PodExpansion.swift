@@ -5,7 +5,7 @@ import Model
 /// Counts what the variables, arguments and `downwardAPI` files of one pod expand to.
 public struct ExpansionBudget: Sendable {
     /// As much as Linux passes to one program by default.
-    public static let podBytes: Int = 2 << 20
+    public static let podBytes: Int = Limit.expansionBytes.maximum
 
     private var left: Int = ExpansionBudget.podBytes
 

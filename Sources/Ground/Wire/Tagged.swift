@@ -117,7 +117,7 @@ extension String: TaggedValue {
     public static var absent: String { "" }
     public func write(to writer: inout ByteWriter) { writer.string(self) }
     public init(reading reader: inout ByteReader) throws(WireError) {
-        self = try reader.string(max: PodLimits.textBytes)
+        self = try reader.string(max: .textBytes)
     }
 }
 
@@ -165,6 +165,6 @@ extension [String: String]: TaggedValue {
     public static var absent: [String: String] { [:] }
     public func write(to writer: inout ByteWriter) { writer.stringMap(self) }
     public init(reading reader: inout ByteReader) throws(WireError) {
-        self = try reader.stringMap(maxCount: PodLimits.environment, keyBytes: 1_024, valueBytes: PodLimits.textBytes)
+        self = try reader.stringMap(maxCount: .variables, keyBytes: .keyBytes, valueBytes: .textBytes)
     }
 }

@@ -30,19 +30,24 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    /// Reads a map of strings. Refuses keys that are not in ascending order, and therefore duplicates too.
     public mutating func stringMap(maxCount: Int, keyBytes: Int, valueBytes: Int) throws(WireError) -> [String: String]
     {
-        let count = try count(max: maxCount, itemBytes: 2)
-        var map: [String: String] = [:]
-        map.reserveCapacity(count)
+        try stringMap(count: try count(max: maxCount, itemBytes: 2)) { reader throws(WireError) in
+            (try reader.string(max: keyBytes), try reader.string(max: valueBytes))
+        }
+    }
+
+    /// Reads a map of strings. Refuses keys that are not in ascending order, and therefore duplicates too.
+    mutating func stringMap(count: Int, entry: (inout ByteReader) throws(WireError) -> (String, String))
+        throws(WireError) -> [String: String]
+    {
+        var map: [String: String] = Dictionary(minimumCapacity: count)
         var last: String?
         for _ in 0..<count {
-            let at = position
-            let key = try string(max: keyBytes)
+            let at: Int = position
+            let (key, value): (String, String) = try entry(&self)
             if let last, last >= key { throw .invalid(at: at, what: "order of keys") }
-            map[key] = try string(max: valueBytes)
-            last = key
+            (map[key], last) = (value, key)
         }
         return map
     }

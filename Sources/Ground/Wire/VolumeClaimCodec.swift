@@ -20,7 +20,7 @@ extension VolumeClaimSpec {
 
     public init(decoding reader: inout ByteReader) throws(WireError) {
         self.init(
-            name: try reader.string(max: Limits.nameBytes), terms: try VolumeClaimTerms(decoding: &reader))
+            name: try reader.string(max: .nameBytes), terms: try VolumeClaimTerms(decoding: &reader))
     }
 
     /// The claim as a manifest, with the members in `metadata` added to its metadata, and `others` added at the top
@@ -44,7 +44,7 @@ extension VolumeClaimUse {
 
     init(decoding reader: inout ByteReader) throws(WireError) {
         self.init(
-            name: try reader.string(max: Limits.nameBytes), isReadOnly: try reader.bool(),
+            name: try reader.string(max: .nameBytes), isReadOnly: try reader.bool(),
             template: try reader.optional { (r: inout ByteReader) throws(WireError) in
                 try VolumeClaimTerms(decoding: &r)
             }, uid: try reader.varint())

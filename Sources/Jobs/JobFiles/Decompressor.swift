@@ -62,13 +62,14 @@ final class GzipDecompressor: Decompressor {
     }
 }
 
-/// Uses libzstd's default limit of 128 MiB for the decompression window, which bounds the memory use.
+/// The limit of the decompression window bounds the memory use.
 final class ZstdDecompressor: Decompressor {
     private let stream: OpaquePointer
     private(set) var isComplete = false
 
     init() throws(CoterieError) {
         guard let stream = ZSTD_createDStream() else { throw CoterieError(.failed, "cannot start libzstd") }
+        ZSTD_DCtx_setParameter(stream, ZSTD_d_windowLogMax, Int32(Limit.windowBytes.maximum.trailingZeroBitCount))
         self.stream = stream
     }
 
@@ -81,6 +82,9 @@ final class ZstdDecompressor: Decompressor {
         var source = ZSTD_inBuffer(src: input.baseAddress, size: input.count, pos: 0)
         var target = ZSTD_outBuffer(dst: output.baseAddress, size: output.count, pos: 0)
         let status: Int = ZSTD_decompressStream(stream, &target, &source)
+        if ZSTD_getErrorCode(status) == ZSTD_error_frameParameter_windowTooLarge {
+            throw CoterieError(.badInput, Limit.windowBytes.complaint(), hint: "decompress it with: zstd -dc --long=31")
+        }
         guard ZSTD_isError(status) == 0 else {
             throw CoterieError(.badInput, String(cString: ZSTD_getErrorName(status)))
         }
@@ -90,8 +94,8 @@ final class ZstdDecompressor: Decompressor {
 }
 
 final class XZDecompressor: Decompressor {
-    /// Enough for a dictionary of 128 MiB, twice that of `xz -9`.
-    private static let memoryLimit: UInt64 = 129 << 20
+    /// The largest dictionary, which is twice that of `xz -9`, and the decoder's own state.
+    private static let memoryLimit: UInt64 = UInt64(Limit.windowBytes.maximum + (1 << 20))
 
     private let stream = UnsafeMutablePointer<lzma_stream>.allocate(capacity: 1)
     private(set) var isComplete = false
@@ -127,7 +131,7 @@ final class XZDecompressor: Decompressor {
         switch status {
         case LZMA_OK, LZMA_STREAM_END, LZMA_BUF_ERROR: isComplete = status == LZMA_STREAM_END
         case LZMA_MEMLIMIT_ERROR:
-            throw CoterieError(.badInput, "its dictionary is larger than 128 MiB", hint: "decompress it with: xz -dc")
+            throw CoterieError(.badInput, Limit.windowBytes.complaint(), hint: "decompress it with: xz -dc")
         case LZMA_FORMAT_ERROR: throw CoterieError(.badInput, "it contains data that is not xz")
         case LZMA_DATA_ERROR: throw CoterieError(.badInput, "the data is corrupt")
         default: throw CoterieError(.badInput, "liblzma error \(status.rawValue)")

@@ -12,7 +12,7 @@ struct DelimitedText {
 
     /// `rowBytes` is the maximum size of a row, which the caller checks. The parser itself gives up at `longestRow`, so
     /// that an endless row cannot use up memory. Each cell's size includes its delimiter.
-    static let rowBytes: Int = 100 << 10
+    static let rowBytes: Int = Limit.rowBytes.maximum
     private static let longestRow: Int = 2 * rowBytes
     /// How many rows are examined to decide whether a first line without a delimiter is a title.
     private static let rowsBelowTitle: Int = 20

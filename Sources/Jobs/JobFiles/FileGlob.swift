@@ -12,7 +12,6 @@ import Model
 /// not change how the pattern works. So there wildcards also match a leading dot, and a pattern with wildcards is never
 /// taken for a literal file name.
 package struct FileGlob {
-    private static let alternativeLimit = 1_024
 
     private let pattern: String
     private let limit: Int
@@ -241,8 +240,8 @@ package struct FileGlob {
             } else {
                 done.append(String(decoding: text, as: UTF8.self))
             }
-            guard open.count + done.count <= FileGlob.alternativeLimit else {
-                throw CoterieError(.tooLarge, "the braces in \(pattern) make too many patterns", hint: "use * instead")
+            guard open.count + done.count <= Limit.bracePatterns.maximum else {
+                throw Limit.bracePatterns.refusal(in: pattern)
             }
         }
         return done

@@ -46,8 +46,6 @@ package struct ProjectTree: Sendable {
     /// them.
     package private(set) var warnings: [String] = []
 
-    private static let fileLimit = 1_000_000
-    private static let depthLimit = 200
     private static let pipeBytes = 256 << 20
 
     private var base: String?
@@ -228,8 +226,9 @@ package struct ProjectTree: Sendable {
     private mutating func list(_ folder: Folder, at inner: [String], _ filter: ProjectFilter?) throws(CoterieError) {
         let directory: String = (folder.root + inner).map { "/" + $0 }.joined() + "/"
         let shownDirectory: String = ([folder.shown] + inner).joined(separator: "/")
-        guard inner.count <= ProjectTree.depthLimit else {
-            throw CoterieError(.tooLarge, "\(shownDirectory) is more than \(ProjectTree.depthLimit) directories deep")
+        guard inner.count <= Limit.folderDepth.maximum else {
+            throw CoterieError(
+                .tooLarge, "\(shownDirectory) is more than \(Limit.folderDepth.maximum) directories deep")
         }
         guard let entries = DirectoryEntry.all(in: directory) else { throw cannotRead(shownDirectory) }
         for entry in entries where entry.name != ".git" || folder.isOutput {
@@ -360,9 +359,9 @@ package struct ProjectTree: Sendable {
                     .badInput, "two files of the name \(path)", hint: "rename one, or ship their folders")
             }
         }
-        guard listed.count < ProjectTree.fileLimit else {
+        guard listed.count < Limit.shippedFiles.maximum else {
             throw CoterieError(
-                .tooLarge, "there are more than \(ProjectTree.fileLimit) files to ship",
+                .tooLarge, "there are more than \(Limit.shippedFiles.maximum) files to ship",
                 hint: "list what the job does not need in .gitignore")
         }
         let entry = TarEntry(path: path, kind: kind, mode: info.permissions, modified: info.modified)

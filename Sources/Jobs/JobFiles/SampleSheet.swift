@@ -36,8 +36,7 @@ package struct SampleSheet: Sendable {
         }
     }
 
-    package static let byteLimit: Int = 64 << 20
-    private static let columnLimit: Int = 1_000
+    package static let byteLimit: Int = Limit.sheetBytes.maximum
 
     package let name: String
     package private(set) var rowCount: Int = 0
@@ -109,9 +108,9 @@ package struct SampleSheet: Sendable {
     private mutating func takeColumns(_ header: DelimitedText.Row, _ spec: ScatterGatherSpec) throws(CoterieError) {
         titles = header.cells.map(SampleSheet.trimmed)
         while titles.last == "" { titles.removeLast() }
-        guard titles.count <= SampleSheet.columnLimit else {
+        guard titles.count <= Limit.columns.maximum else {
             throw text.error(
-                "there are more than \(SampleSheet.columnLimit) columns", line: header.line, hint: "remove some")
+                "there are more than \(Limit.columns.maximum) columns", line: header.line, hint: "remove some")
         }
         variables = titles.map(SampleSheet.variable)
         let axes: [String] = spec.grid.map { String($0.prefix { $0 != "=" }) }

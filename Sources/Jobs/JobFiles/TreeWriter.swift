@@ -32,7 +32,6 @@ package final class TreeWriter: @unchecked Sendable {
     /// The entry kind that marks a deleted path in the archive of an overlay layer (a whiteout). It is a link with an
     /// empty target, which no real link has.
     package static let removalKind = TarEntry.Kind.link(to: "")
-    private static let depthLimit = 256
 
     /// The directory that gets the copy.
     private let place: Int32
@@ -248,8 +247,8 @@ package final class TreeWriter: @unchecked Sendable {
     }
 
     private func makeParents(of path: [String]) throws(CoterieError) {
-        guard path.count <= TreeWriter.depthLimit else {
-            throw CoterieError(.tooLarge, "\(label) has a path of more than \(TreeWriter.depthLimit) names")
+        guard path.count <= Limit.archiveDepth.maximum else {
+            throw CoterieError(.tooLarge, "\(label) has a path of more than \(Limit.archiveDepth.maximum) names")
         }
         let parent: String = path.dropLast().joined(separator: "/")
         guard !parent.isEmpty, writtenIndexes[Array(parent.utf8)] == nil else { return }

@@ -13,7 +13,7 @@ public final class JobFeeder {
     /// How many segments are uploaded at a time. That is enough to keep the connection busy while nodes replicate
     /// earlier segments.
     static let segmentsInFlight = 8
-    static let headerLimit = 1 << 20
+    static let headerLimit: Int = Limit.headerBytes.maximum
     /// The first segment waits this long for the end of the input, so that the leaves of a small job know the number of shards.
     static let firstDelay = TimeSpan.milliseconds(100)
     /// While input arrives in bulk, a partial segment waits this long to fill up. Full segments do not depend on

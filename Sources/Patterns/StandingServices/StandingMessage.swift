@@ -5,10 +5,10 @@ import Transport
 import Wire
 
 public enum StandingLimits {
-    public static let requestBytes = 1 << 20
-    static let shardAnswerBytes = 8 << 20
+    public static let requestBytes: Int = Limit.serviceRequestBytes.maximum
+    static let shardAnswerBytes: Int = Limit.serviceShardBytes.maximum
     /// The most bytes in the answers of all shards together, and in the output of the merge.
-    public static let answerBytes = 64 << 20
+    public static let answerBytes: Int = Limit.serviceAnswerBytes.maximum
     static let longestDeadline = TimeSpan.seconds(3_600)
 }
 

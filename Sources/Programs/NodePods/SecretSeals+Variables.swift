@@ -44,13 +44,8 @@ extension SecretSeals {
         guard level >= FeatureLevel.sealedVariables else { return variables }
         var sealed: [String: String] = [:]
         for (name, value) in variables {
-            let text: String = SealedVariable.text(try encrypt(SecretSeals.variablePrefix + value.utf8))
-            guard text.utf8.count <= PodLimits.textBytes else {
-                throw CoterieError(
-                    .tooLarge, "the variable \(name) has \(value.utf8.count) bytes, which is too long to be sealed",
-                    hint: "ship it as a file")
-            }
-            sealed[name] = text
+            try Limit.jobVariableBytes.check(value.utf8.count, in: name)
+            sealed[name] = SealedVariable.text(try encrypt(SecretSeals.variablePrefix + value.utf8))
         }
         return sealed
     }

@@ -62,13 +62,8 @@ package final class SecretSeals {
 
     private func seal(_ text: String) throws(CoterieError) -> String {
         if let ciphertext = SealedSecret.ciphertext(ofText: text), box.open(ciphertext) != nil { return text }
-        let sealed = SealedSecret.text(try encrypt(Array(text.utf8)))
-        guard sealed.utf8.count <= PodLimits.textBytes else {
-            throw CoterieError(
-                .tooLarge, "a Secret of \(text.utf8.count) bytes is too long for a variable", hint: "mount it as a file"
-            )
-        }
-        return sealed
+        try Limit.secretVariableBytes.check(text.utf8.count)
+        return SealedSecret.text(try encrypt(Array(text.utf8)))
     }
 
     private func seal(_ bytes: [UInt8]) throws(CoterieError) -> [UInt8] {

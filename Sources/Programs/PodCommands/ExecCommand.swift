@@ -34,6 +34,7 @@ package struct ExecCommand: ParsableCommand {
         guard !tty || isTerminal(0) else {
             throw CoterieError(.badInput, "--tty: standard input is no terminal", hint: "leave --tty out")
         }
+        try Limit.execArguments.check(command.count)
         let request = ExecRequest(
             container: container, command: command, hasInput: stdin, terminal: tty ? Terminal.size : nil,
             terminalKind: environmentVariable("TERM") ?? "")

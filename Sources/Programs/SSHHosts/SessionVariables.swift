@@ -11,8 +11,8 @@ struct SessionVariables {
         "PWD", "OLDPWD", "SHLVL", "_", "TMPDIR",
     ]
     /// These limits leave room for a job's own variables in a message to `coterie-init`.
-    private static let byteLimit: Int = 512 << 10
-    private static let countLimit: Int = 2_048
+    private static let byteLimit: Int = Limit.loginBytes.maximum
+    private static let countLimit: Int = Limit.loginVariables.maximum
 
     private(set) var values: [String: String] = [:]
     /// The names of the variables that are left out because they are not UTF-8.

@@ -3,7 +3,7 @@ import Model
 import Wire
 
 public enum CredentialLimits {
-    public static let count = 10_000
+    public static let count: Int = Limit.credentials.maximum
     public static let nameBytes = Limits.nameBytes
     /// How long an expired credential stays in the list.
     public static let rememberedSeconds: UInt64 = 30 * 86_400

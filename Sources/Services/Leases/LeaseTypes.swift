@@ -4,12 +4,12 @@ import Wire
 
 /// Limits of a single lease, and of their number.
 public enum LeaseLimits {
-    public static let keys = 65_536
-    public static let keyBytes = 512
-    public static let holderBytes = 512
+    public static let keys: Int = Limit.locks.maximum
+    public static let keyBytes: Int = Limit.lockNameBytes.maximum
+    public static let holderBytes: Int = Limit.lockNameBytes.maximum
     /// Maximum number of pairs in `info`, and maximum length of a key or value.
-    public static let infoPairs = 16
-    public static let infoBytes = 1_024
+    public static let infoPairs: Int = Limit.lockInfo.maximum
+    public static let infoBytes: Int = Limit.lockInfoBytes.maximum
     public static let minimumTTLMilliseconds: UInt64 = 100
     public static let maximumTTLMilliseconds: UInt64 = 3_600_000
 
@@ -121,9 +121,9 @@ extension LeaseHolder {
 
     init(decoding reader: inout ByteReader) throws(WireError) {
         self.init(
-            id: try reader.string(max: LeaseLimits.holderBytes),
+            id: try reader.string(max: .lockNameBytes),
             info: try reader.stringMap(
-                maxCount: LeaseLimits.infoPairs, keyBytes: LeaseLimits.infoBytes, valueBytes: LeaseLimits.infoBytes))
+                maxCount: .lockInfo, keyBytes: .lockInfoBytes, valueBytes: .lockInfoBytes))
     }
 }
 
@@ -138,7 +138,7 @@ extension LeaseView {
 
     public init(decoding reader: inout ByteReader) throws(WireError) {
         self.init(
-            key: try reader.string(max: LeaseLimits.keyBytes),
+            key: try reader.string(max: .lockNameBytes),
             holder: try reader.optional { (r: inout ByteReader) throws(WireError) in try LeaseHolder(decoding: &r) },
             token: try reader.varint(), ttlMilliseconds: try reader.varint(), expiresInMilliseconds: try reader.varint()
         )
@@ -170,7 +170,7 @@ extension LeaseCommand {
         let at = reader.position
         let kind = try reader.u8()
         guard (1...5).contains(kind) else { throw .invalid(at: at, what: "lease command") }
-        let key = try reader.string(max: LeaseLimits.keyBytes)
+        let key = try reader.string(max: .lockNameBytes)
         switch kind {
         case 1:
             let holder = try LeaseHolder(decoding: &reader)

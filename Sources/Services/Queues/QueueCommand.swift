@@ -91,22 +91,22 @@ public enum QueueCommand: Sendable, Hashable {
 /// Limits that are checked before memory is allocated.
 public enum QueueLimits {
     /// Maximum number of jobs in one put.
-    public static let batch = 16_384
+    public static let batch: Int = Limit.putJobs.maximum
     /// Maximum number of jobs that one reserve returns, and of tubes that it may name.
-    public static let reserveCount = 1_024
-    public static let reserveTubes = 4_096
+    public static let reserveCount: Int = Limit.batchJobs.maximum
+    public static let reserveTubes: Int = Limit.watchedQueues.maximum
     /// Maximum total size of the bodies that one reserve returns. The first job is returned whatever its size.
     public static let reserveBytes = 1 << 20
     /// Upper bound for the `job-size` of a tube: the body must fit a log entry together with its header.
-    public static let bodyBytes = Limits.commandBytes - 4_096
+    public static let bodyBytes: Int = Limit.queueJobBytes.maximum
     /// Maximum TTR, delay or pause: 2^32 - 1 seconds, as in beanstalkd's protocol.
     public static let milliseconds: UInt64 = 4_294_967_295_000
-    public static let tubes = 100_000
+    public static let tubes: Int = Limit.queues.maximum
     public static let settings = 16
     /// Maximum number of commands in one pipeline.
     public static let pipeline = 256
     /// Maximum size of a job's result.
-    public static let resultBytes = 1 << 20
+    public static let resultBytes: Int = Limit.queueResultBytes.maximum
     /// How much of a failed command's standard error is kept, and of the reason.
     public static let standardErrorBytes = 2_048
     public static let reasonBytes = 256
@@ -150,12 +150,12 @@ extension NewJob {
     }
 
     init(decoding reader: inout ByteReader) throws(WireError) {
-        tube = try reader.string(max: Limits.nameBytes)
+        tube = try reader.string(max: .nameBytes)
         priority = try reader.u32()
         delayMilliseconds = try reader.varint()
         ttrMilliseconds = try reader.varint()
-        key = try reader.optional { (r: inout ByteReader) throws(WireError) in try r.string(max: Limits.nameBytes) }
-        body = try reader.slice(max: QueueLimits.bodyBytes)
+        key = try reader.optional { (r: inout ByteReader) throws(WireError) in try r.string(max: .nameBytes) }
+        body = try reader.slice(max: .queueJobBytes)
     }
 }
 
@@ -260,15 +260,15 @@ extension QueueCommand {
         let at = reader.position
         switch try reader.u8() {
         case 1:
-            let count = try reader.count(max: QueueLimits.batch, itemBytes: 9)
+            let count = try reader.count(max: .putJobs, itemBytes: 9)
             var jobs: [NewJob] = []
             jobs.reserveCapacity(count)
             for _ in 0..<count { jobs.append(try NewJob(decoding: &reader)) }
             self = .put(jobs)
         case 2:
             var tubes: [String] = []
-            for _ in 0..<(try reader.count(max: QueueLimits.reserveTubes)) {
-                tubes.append(try reader.string(max: Limits.nameBytes))
+            for _ in 0..<(try reader.count(max: .watchedQueues)) {
+                tubes.append(try reader.string(max: .nameBytes))
             }
             self = .reserve(tubes: tubes, holder: try reader.varint(), count: try reader.quantity())
         case 3: self = .reserveJob(id: try reader.varint(), holder: try reader.varint())
@@ -282,19 +282,19 @@ extension QueueCommand {
                 delayMilliseconds: try reader.varint())
         case 6: self = .bury(id: try reader.varint(), lease: try reader.varint(), priority: try reader.u32())
         case 7: self = .touch(id: try reader.varint(), lease: try reader.varint())
-        case 8: self = .kick(tube: try reader.string(max: Limits.nameBytes), count: try reader.quantity())
+        case 8: self = .kick(tube: try reader.string(max: .nameBytes), count: try reader.quantity())
         case 9: self = .kickJob(id: try reader.varint())
         case 10:
             self = .pause(
-                tube: try reader.string(max: Limits.nameBytes), milliseconds: try reader.varint(),
+                tube: try reader.string(max: .nameBytes), milliseconds: try reader.varint(),
                 create: try reader.bool())
-        case 11: self = .purge(tube: try reader.string(max: Limits.nameBytes))
+        case 11: self = .purge(tube: try reader.string(max: .nameBytes))
         case 12:
-            let name = try reader.string(max: Limits.nameBytes)
+            let name = try reader.string(max: .nameBytes)
             var settings: [String: String] = [:]
             for _ in 0..<(try reader.count(max: QueueLimits.settings, itemBytes: 2)) {
-                let key = try reader.string(max: Limits.nameBytes)
-                settings[key] = try reader.string(max: Limits.nameBytes)
+                let key = try reader.string(max: .nameBytes)
+                settings[key] = try reader.string(max: .nameBytes)
             }
             self = .setTube(name: name, settings: settings)
         case 13: self = .releaseHolder(try reader.varint())
@@ -308,7 +308,7 @@ extension QueueCommand {
         case 16:
             self = .complete(
                 id: try reader.varint(), lease: try reader.varint(),
-                result: try reader.array(max: QueueLimits.resultBytes))
+                result: try reader.array(max: .queueResultBytes))
         case 17:
             self = .fail(
                 id: try reader.varint(), lease: try reader.varint(), try JobFailure(decoding: &reader),

@@ -71,7 +71,7 @@ public struct SourceFormat: TaggedRecord, Sendable {
 }
 
 public struct JobChain: TaggedRecord, Sendable {
-    static let sourceLimit: Int = 64
+    static let sourceLimit: Int = Limit.sources.maximum
     static let warningLimit: Int = 16
 
     /// The source that provides the job's input, and the sources that provide files.

@@ -17,7 +17,7 @@ public struct TablePressure: Sendable {
 
 extension ScatterJobMachine {
     /// Almost two weeks of a job every minute.
-    public static let jobLimit: Int = 20_000
+    public static let jobLimit: Int = Limit.keptJobs.maximum
     /// The other owners' jobs are admitted beyond the limit. To bound the table nevertheless, every owner with this many
     /// records is treated like the largest once the table has this size.
     private static let overflow: (records: Int, table: Int) = (100, 30_000)

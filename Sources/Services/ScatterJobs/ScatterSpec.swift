@@ -14,7 +14,7 @@ extension ScatterGatherSpec: TaggedRecord {
             return "a command is empty or holds a zero byte"
         }
         if commands.contains(where: { $0.utf8.count >= PodLimits.textBytes }) {
-            return "a command is longer than 128 KiB"
+            return "a command is longer than \(Limit.textBytes.figure)"
         }
         if let rangeViolation { return rangeViolation }
         if let cacheViolation { return cacheViolation }
@@ -26,7 +26,8 @@ extension ScatterGatherSpec: TaggedRecord {
         if let count = sharder.fixedCount, !(1...ScatterGatherSpec.shardLimit).contains(count) {
             return "a job has 1 to \(ScatterGatherSpec.shardLimit) shards"
         }
-        return encoded.count > 512 << 10 ? "the commands and the environment exceed 512 KiB" : nil
+        guard encoded.count > Limit.jobBytes.maximum else { return nil }
+        return "the commands and the environment exceed \(Limit.jobBytes.figure)"
     }
 }
 

@@ -6,8 +6,8 @@ import Wire
 
 extension SchedulingLimits {
     /// The maximum number of ConfigMaps and Secrets together, and the maximum total size of their values.
-    public static let configObjects = 10_000
-    public static let configBytes = 64 << 20
+    public static let configObjects: Int = Limit.objects.maximum
+    public static let configBytes: Int = Limit.allConfigBytes.maximum
 }
 
 /// The replicated record of one ConfigMap or Secret.

@@ -5,7 +5,7 @@ import Wire
 
 extension SchedulingLimits {
     /// The maximum number of names of images.
-    public static let images = 10_000
+    public static let images: Int = Limit.objects.maximum
 }
 
 /// The image for which a name stands now.
@@ -41,7 +41,7 @@ public struct ImageRecord: Hashable, Sendable {
 
     init(decoding reader: inout ByteReader) throws(WireError) {
         let at = reader.position
-        let name = try reader.string(max: 1_024)
+        let name = try reader.string(max: .keyBytes)
         guard ImageReference(name)?.description == name,
             let manifest = ContentDigest(digits: try reader.string(max: 64))
         else { throw .invalid(at: at, what: "image") }

@@ -18,10 +18,10 @@ extension PodOwner {
     init(decoding reader: inout ByteReader) throws(WireError) {
         let at = reader.position
         switch try reader.u8() {
-        case 1: self = .gather(try reader.string(max: Limits.nameBytes))
+        case 1: self = .gather(try reader.string(max: .nameBytes))
         case 2:
             self = .pattern(
-                kind: try reader.string(max: Limits.nameBytes), name: try reader.string(max: Limits.nameBytes))
+                kind: try reader.string(max: .nameBytes), name: try reader.string(max: .nameBytes))
         default: throw .invalid(at: at, what: "owner")
         }
     }
@@ -42,7 +42,7 @@ extension GatherDefinition {
     public init(decoding reader: inout ByteReader) throws(WireError) {
         let limit = SchedulingLimits.gatherTextBytes
         self.init(
-            id: try reader.string(max: Limits.nameBytes), client: try reader.string(max: limit),
+            id: try reader.string(max: .nameBytes), client: try reader.string(max: limit),
             leaf: try reader.string(max: limit),
             merge: try reader.optionalString(max: limit), sharder: try reader.string(max: limit),
             parallel: try reader.natural(max: GatherProgress.shardLimit))
@@ -65,7 +65,7 @@ extension PodReport {
 
     public init(decoding reader: inout ByteReader) throws(WireError) {
         self.init(
-            name: try reader.string(max: Limits.nameBytes), uid: try reader.varint(), generation: try reader.varint(),
+            name: try reader.string(max: .nameBytes), uid: try reader.varint(), generation: try reader.varint(),
             node: try reader.nodeID(), status: try PodStatus(decoding: &reader), gone: try reader.bool())
     }
 }
@@ -80,7 +80,7 @@ extension PodBinding {
 
     init(decoding reader: inout ByteReader) throws(WireError) {
         self.init(
-            name: try reader.string(max: Limits.nameBytes), uid: try reader.varint(), node: try reader.nodeID(),
+            name: try reader.string(max: .nameBytes), uid: try reader.varint(), node: try reader.nodeID(),
             generation: try reader.varint())
     }
 }
@@ -223,7 +223,7 @@ extension SchedulingCommand {
         switch kind {
         case 1: self = .createPods(try reader.specs(), owner: try reader.owner())
         case 2: self = .applyPods(try reader.specs(), owner: try reader.owner())
-        case 3: self = .deletePods(try reader.strings(maxCount: batch, bytes: Limits.nameBytes))
+        case 3: self = .deletePods(try reader.strings(maxCount: .pods, bytes: .nameBytes))
         case 4: self = .deleteOwned(try PodOwner(decoding: &reader))
         case 5:
             var bindings: [PodBinding] = []
@@ -236,7 +236,7 @@ extension SchedulingCommand {
             for _ in 0..<(try reader.count(max: batch, itemBytes: 3)) {
                 explanations.append(
                     PodExplanation(
-                        name: try reader.string(max: Limits.nameBytes), uid: try reader.varint(),
+                        name: try reader.string(max: .nameBytes), uid: try reader.varint(),
                         reasons: try reader.reasons(), causes: kind == 30 ? try reader.causes() : []))
             }
             self = .explain(explanations)
@@ -252,13 +252,13 @@ extension SchedulingCommand {
         case 9: self = .createGather(try GatherDefinition(decoding: &reader), pods: try reader.specs())
         case 10:
             self = .updateGather(
-                id: try reader.string(max: Limits.nameBytes), progress: try GatherProgress(decoding: &reader))
+                id: try reader.string(max: .nameBytes), progress: try GatherProgress(decoding: &reader))
         case 11:
             self = .finishGather(
-                id: try reader.string(max: Limits.nameBytes), state: try reader.named("gather state"),
+                id: try reader.string(max: .nameBytes), state: try reader.named("gather state"),
                 progress: try GatherProgress(decoding: &reader))
-        case 12: self = .cancelGather(id: try reader.string(max: Limits.nameBytes))
-        case 13: self = .forgetGather(id: try reader.string(max: Limits.nameBytes))
+        case 12: self = .cancelGather(id: try reader.string(max: .nameBytes))
+        case 13: self = .forgetGather(id: try reader.string(max: .nameBytes))
         case 14: self = .cordon(try reader.nodeID(), try reader.bool())
         case 15: self = .drain(try reader.nodeID())
         case 16: self = .retire(try reader.nodeID(), forget: try reader.bool())
@@ -269,13 +269,13 @@ extension SchedulingCommand {
                 sparing: try reader.strings(maxCount: SchedulingLimits.pods, bytes: Limits.nameBytes))
         case 18: self = .workload(try WorkloadCommand(decoding: &reader))
         case 19: self = .applyClaim(try VolumeClaimSpec(decoding: &reader), seconds: try reader.varint())
-        case 20: self = .deleteClaim(try reader.string(max: Limits.nameBytes))
+        case 20: self = .deleteClaim(try reader.string(max: .nameBytes))
         case 21: self = .applyConfig(try ConfigObject(decoding: &reader), seconds: try reader.varint())
         case 22: self = .deleteConfig(try ConfigReference(decoding: &reader))
         case 23: self = .nameImage(try ImageRecord(decoding: &reader))
-        case 24: self = .removeImage(try reader.string(max: 1_024))
+        case 24: self = .removeImage(try reader.string(max: .keyBytes))
         case 25: self = .applyService(try ServiceSpec(decoding: &reader), seconds: try reader.varint())
-        case 26: self = .deleteService(try reader.string(max: Limits.nameBytes))
+        case 26: self = .deleteService(try reader.string(max: .nameBytes))
         case 27: self = .reportVolumes(try VolumeReport(decoding: &reader))
         case 28:
             var report = try VolumeReport(decoding: &reader)
@@ -345,7 +345,7 @@ extension ByteWriter {
 extension ByteReader {
     fileprivate mutating func specs() throws(WireError) -> [PodSpec] {
         var specs: [PodSpec] = []
-        for _ in 0..<(try count(max: SchedulingLimits.batch, itemBytes: 20)) {
+        for _ in 0..<(try count(max: .pods, itemBytes: 20)) {
             specs.append(try PodSpec(decoding: &self))
         }
         return specs

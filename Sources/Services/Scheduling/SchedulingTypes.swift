@@ -4,10 +4,10 @@ import Wire
 
 /// Upper bounds for the scheduling state.
 public enum SchedulingLimits {
-    public static let pods = 10_000
+    public static let pods: Int = Limit.pods.maximum
     /// Total encoded size of all specifications.
-    public static let specBytes = 64 << 20
-    public static let runningGathers = 1_000
+    public static let specBytes: Int = Limit.allPodsBytes.maximum
+    public static let runningGathers: Int = Limit.runningJobs.maximum
     /// The number of ended gathers (scatter jobs) that are kept for inspection. The oldest are deleted first.
     public static let endedGathers = 1_000
     public static let cordons = 10_000

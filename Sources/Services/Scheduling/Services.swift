@@ -6,8 +6,8 @@ import Wire
 
 extension SchedulingLimits {
     /// The maximum number of Services, and of ports of one Service.
-    public static let services = 10_000
-    public static let servicePorts = 64
+    public static let services: Int = Limit.objects.maximum
+    public static let servicePorts: Int = Limit.ports.maximum
 }
 
 /// The replicated record of one Service.
@@ -248,21 +248,21 @@ extension ServiceSpec {
 
     init(decoding reader: inout ByteReader) throws(WireError) {
         self.init(
-            name: try reader.string(max: Limits.nameBytes),
-            selector: try reader.stringMap(maxCount: 256, keyBytes: 1_024, valueBytes: 1_024), ports: [])
-        var count = try reader.count(max: SchedulingLimits.servicePorts, itemBytes: 6)
+            name: try reader.string(max: .nameBytes),
+            selector: try reader.stringMap(maxCount: .labels, keyBytes: .keyBytes, valueBytes: .keyBytes), ports: [])
+        var count = try reader.count(max: .ports, itemBytes: 6)
         if count == 0 {
             kind = try Kind(decoding: &reader)
-            count = try reader.count(max: SchedulingLimits.servicePorts, itemBytes: 6)
+            count = try reader.count(max: .ports, itemBytes: 6)
         }
         for _ in 0..<count {
-            let name = try reader.optionalString(max: Limits.nameBytes)
+            let name = try reader.optionalString(max: .nameBytes)
             let port = try reader.u16()
             let at = reader.position
             let target: Port.Target
             switch try reader.u8() {
             case 0: target = .number(try reader.u16())
-            case 1: target = .name(try reader.string(max: Limits.nameBytes))
+            case 1: target = .name(try reader.string(max: .nameBytes))
             default: throw .invalid(at: at, what: "port of a Service")
             }
             let nodePort = try reader.optional { (r: inout ByteReader) throws(WireError) in try r.u16() }
@@ -289,7 +289,7 @@ extension ServiceSpec.Kind {
         switch try reader.u8() {
         case 0: self = .balanced
         case 1: self = .headless(listsUnready: try reader.bool())
-        case 2: self = .external(try reader.string(max: Limits.nameBytes))
+        case 2: self = .external(try reader.string(max: .nameBytes))
         default: throw .invalid(at: at, what: "kind of a Service")
         }
     }

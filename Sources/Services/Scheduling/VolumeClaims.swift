@@ -9,7 +9,7 @@ import Model
 import Wire
 
 extension SchedulingLimits {
-    public static let volumeClaims = 10_000
+    public static let volumeClaims: Int = Limit.objects.maximum
 }
 
 /// The replicated record of one claim.

@@ -9,7 +9,7 @@ extension WorkloadID {
     }
 
     fileprivate init(decoding reader: inout ByteReader) throws(WireError) {
-        self.init(kind: try reader.string(max: Limits.nameBytes), name: try reader.string(max: Limits.nameBytes))
+        self.init(kind: try reader.string(max: .nameBytes), name: try reader.string(max: .nameBytes))
     }
 }
 

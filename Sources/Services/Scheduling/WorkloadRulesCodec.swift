@@ -39,7 +39,7 @@ extension WorkloadRules {
         case 3: self = .everyNode
         case 4: self = .job(try JobRules(decoding: &reader))
         case 5:
-            guard let schedule = CronSchedule(try reader.string(max: 256)) else {
+            guard let schedule = CronSchedule(try reader.string(max: .scheduleBytes)) else {
                 throw .invalid(at: at, what: "schedule")
             }
             var rules = ScheduleRules(schedule: schedule, job: try JobRules(decoding: &reader))
@@ -85,7 +85,7 @@ extension WorkerScaling {
     init(decoding reader: inout ByteReader) throws(WireError) {
         let at = reader.position
         self.init(
-            tube: try reader.string(max: Limits.nameBytes), minimum: try reader.natural(max: SchedulingLimits.replicas),
+            tube: try reader.string(max: .nameBytes), minimum: try reader.natural(max: SchedulingLimits.replicas),
             maximum: try reader.natural(max: SchedulingLimits.replicas),
             jobsPerWorker: try reader.natural(max: SchedulingLimits.jobsPerWorker))
         guard isInRange else { throw .invalid(at: at, what: "limits of workers") }
@@ -109,14 +109,14 @@ extension JobProgress {
         guard let state = State(rawValue: try reader.u8()) else { throw .invalid(at: at, what: "state of a Job") }
         self.init(started: 0)
         self.state = state
-        reason = try reader.string(max: Limits.nameBytes)
+        reason = try reader.string(max: .nameBytes)
         for _ in 0..<(try reader.count(max: SchedulingLimits.replicas)) {
             succeeded.insert(try reader.natural(max: SchedulingLimits.replicas))
         }
         failures = try reader.natural(max: .max)
         started = try reader.varint()
         ended = try reader.varint()
-        parent = try reader.string(max: Limits.nameBytes)
+        parent = try reader.string(max: .nameBytes)
     }
 }
 

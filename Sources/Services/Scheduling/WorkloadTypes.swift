@@ -4,9 +4,9 @@ import Model
 import Wire
 
 extension SchedulingLimits {
-    public static let workloads = 1_000
+    public static let workloads: Int = Limit.workloads.maximum
     /// The maximum number of pods of one workload.
-    public static let replicas = 1_000
+    public static let replicas: Int = Limit.replicas.maximum
     /// The number of earlier templates that a workload remembers for `rollout undo`.
     public static let earlierTemplates = 10
     /// The highest limit of failures that a Job can have.
@@ -14,7 +14,7 @@ extension SchedulingLimits {
     /// The highest number of jobs for which a WorkQueue keeps one worker.
     public static let jobsPerWorker = 1_000_000
     /// Total encoded size of the templates of all workloads.
-    public static let templateBytes = 64 << 20
+    public static let templateBytes: Int = Limit.allPodsBytes.maximum
     /// The highest `minReadySeconds` and `progressDeadlineSeconds`, as on Kubernetes.
     public static let rolloutSeconds: Int = Int(Int32.max)
 }

@@ -90,7 +90,7 @@ extension FileGlob {
         #expect(try FileGlob.expand([box.path + "/q/**/*.jpg"]).count == 1)
         for (pattern, message) in [
             ("p/*.gif", "no file matches"), ("none/*", "no file matches"), ("q/*.png", "is not UTF-8"),
-            ("p/*", "more than 5 files"), (String(repeating: "{a,b}", count: 40), "too many patterns"),
+            ("p/*", "more than 5 files"), (String(repeating: "{a,b}", count: 40), "limit of 1,024"),
         ] {
             let error = #expect(throws: CoterieError.self) { try FileGlob.expand([box.path + "/" + pattern], limit: 5) }
             #expect(error?.message.contains(message) == true, "\(pattern)")

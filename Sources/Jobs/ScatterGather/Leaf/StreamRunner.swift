@@ -12,7 +12,7 @@ final class StreamRunner: ShardRunner {
     /// The leaf holds about as many shards as it can finish in this time. Only about 1/32 of those shards are with the
     /// program at once, so that the rest can still be given to other leaves: see ``LeafBacklog``.
     static let horizon = TimeSpan.milliseconds(400)
-    static let requestLimit = 64 << 20
+    static let requestLimit: Int = Limit.streamShardBytes.maximum
 
     var onEnd: ((ShardTask, ShardTask.Result) -> Void)?
     var onConfirm: ((ShardTask) -> Void)? {

@@ -13,7 +13,7 @@ final class ResultWriter {
     typealias Holder = (leaf: LeafID, attempt: AttemptID)
 
     /// The largest result of one shard. The list of blobs of a larger result would not fit into one log entry.
-    static let resultLimit = 32 << 30
+    static let resultLimit: Int = Limit.resultBytes.maximum
     static let blobLimit = resultLimit / Blob.usualBytes + 1
     static let blobsInFlight = 4
     static let batchResults = 4_096

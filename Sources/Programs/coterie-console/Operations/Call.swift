@@ -8,7 +8,6 @@ import Protocol
 import Wire
 
 final class Call {
-    static let jsonLimit = 8 << 20
 
     let exchange: WebExchange
     let caller: Caller
@@ -83,7 +82,7 @@ final class Call {
                 .badInput, "only a job's input may have a Content-Encoding", hint: "send the body uncompressed")
         }
         guard case .json(let schema) = operation.body else { return try setKey(body: []) }
-        let bytes = try await exchange.readAll(limit: Call.jsonLimit)
+        let bytes = try await exchange.readAll(limit: Limit.jsonBytes.maximum)
         do { body = bytes.isEmpty ? .object([]) : try JSONValue(parsing: bytes) } catch {
             throw CoterieError(.badInput, "the body has \(error)")
         }

@@ -101,7 +101,6 @@ extension Operation {
 }
 
 extension Call {
-    private static let shardBodyLimit = 64 << 20
 
     func jobDocument(_ id: String) async throws(CoterieError) -> JSONValue {
         caller.markingOwn(try await client.query(.gather(id)))
@@ -229,7 +228,7 @@ extension Call {
         // The permission is checked before a large body takes memory.
         let declared = exchange.request.header("content-length").flatMap { Int($0) } ?? .max
         if declared > WebExchange.bufferBytes { try await withOpenJob { _ in } }
-        let shards: [ArraySlice<UInt8>] = try await readShards(limit: Call.shardBodyLimit)
+        let shards: [ArraySlice<UInt8>] = try await readShards(limit: Limit.appendBytes.maximum)
         let count = try await withOpenJob {
             try await $0.append(shards, first: parameters.count("first") ?? 0, isLast: parameters.isSet("end"))
         }

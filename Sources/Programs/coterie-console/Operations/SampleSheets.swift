@@ -17,7 +17,7 @@ extension Operation {
             response: .json(.object([.required("files", .list(namedPath, limit: .max))]))
         ) { call in
             try await call.withJob { handle in
-                let sheet: [UInt8] = try await call.exchange.readAll(limit: 64 << 20)
+                let sheet: [UInt8] = try await call.exchange.readAll(limit: Limit.sheetBytes.maximum)
                 return ["files": try ClusterAPI.paths(inSheet: sheet, for: handle.job.spec)]
             }
         }
