@@ -88,11 +88,11 @@ struct UpCommand: ParsableCommand {
     static let keys: [String: ValueKind] = SharingFlags.keys.merging(ownKeys) { $1 }
     private static let ownKeys: [String: ValueKind] = [
         "name": .string, "nodes": .integer, "data": .string, "cluster": .string, "cores": .integer,
-        "job-storage": .size, "nice": .integer, "like-ssh": .choice(["on", "off"]),
+        "job-storage": .size, "nice": .integer, "like-ssh": .boolean,
         "sandbox": .choice(SandboxMode.allCases.map(\.rawValue)), "tag": .strings,
-        "hosts": .strings, "workers": .strings, "login-env": .choice(["on", "off"]),
-        "through-ssh": .choice(["on", "off"]),
-        "http": .choice(["on", "off"]), "http-users": .choice(["owner", "local"]), "queue": .choice(["on", "off"]),
+        "hosts": .strings, "workers": .strings, "login-env": .boolean,
+        "through-ssh": .boolean,
+        "http": .boolean, "http-users": .choice(["owner", "local"]), "queue": .boolean,
         "queue-users": .choice(["owner", "any"]),
         "log-level": .choice(LogLevel.allCases.map(\.rawValue)),
         "log-format": .choice(AgentLog.Format.allCases.map(\.rawValue)),
@@ -129,8 +129,8 @@ struct UpCommand: ParsableCommand {
             if let (value, _) = settings.text(key, flag: nil, variable: nil) { wish.flags += ["--\(key)", value] }
         }
         for tag in settings.texts("tag", flags: [], variable: nil).values { wish.flags += ["--tag", tag] }
-        wish.hasHTTP = settings.text("http", flag: nil, variable: nil)?.value != "off"
-        wish.hasQueue = settings.text("queue", flag: nil, variable: nil)?.value != "off"
+        wish.hasHTTP = settings.text("http", flag: nil, variable: nil)?.value != "false"
+        wish.hasQueue = settings.text("queue", flag: nil, variable: nil)?.value != "false"
         if let remote = try hostsWish(wish, settings) {
             return try Invocation.runLoop { loop in try await HostsUp.run(remote, loop: loop) }
         }
@@ -164,7 +164,7 @@ struct UpCommand: ParsableCommand {
         func choice(_ key: String, flag: Bool) -> Bool? {
             flag
                 ? true
-                : unset.contains(key) ? false : settings.text(key, flag: nil, variable: nil).map { $0.value == "on" }
+                : unset.contains(key) ? false : settings.text(key, flag: nil, variable: nil).map { $0.value == "true" }
         }
         let loginEnvironment: Bool? = choice("login-env", flag: loginEnv)
         let isLikeSSH: Bool? = choice("like-ssh", flag: likeSsh)

@@ -349,7 +349,7 @@ package struct AgentCommand: ParsableCommand {
         if let users: AgentOptions.HTTPUsers = try settings.choice("http-users", flag: httpUsers) {
             options.httpUsers = users
         }
-        if let (http, origin) = settings.text("http", flag: http), http != "off" {
+        if let (http, origin) = settings.text("http", flag: http), ConfigurationFile.truth(of: http) != false {
             var address = try resolveAddress(http, for: origin)
             if case .unix = address.host { throw CoterieError(.badInput, "\(origin) \(http): HOST:PORT is needed") }
             if address.port == 0 { address.port = try PortProbe.freePort(like: address) }
@@ -367,7 +367,7 @@ package struct AgentCommand: ParsableCommand {
             throw CoterieError(.badInput, "--http-certificate and --http-certificate-key belong together")
         }
         if let certificate, let key { options.httpCertificate = (certificate, key) }
-        if let (queue, origin) = settings.text("queue", flag: queue), queue != "off" {
+        if let (queue, origin) = settings.text("queue", flag: queue), ConfigurationFile.truth(of: queue) != false {
             options.queue = .at(try resolveAddress(queue, for: origin))
         }
         if let users: AgentOptions.QueueUsers = try settings.choice("queue-users", flag: queueUsers) {
