@@ -15,6 +15,9 @@ struct AuthorizedKeys: Sendable {
     /// Polls of 50 ms, after which a lock that has not changed counts as left by a crash.
     private static let stalePolls: Int = 200
 
+    /// Marks a file that was made for the cluster's lines, so that whichever host removes the last one deletes it.
+    private static let madeLine: [UInt8] = Array("# coterie up has made this file for its tunnels\n".utf8)
+
     let path: String
 
     /// sshd takes the home from the user database. A static program finds only local accounts there.
@@ -57,6 +60,14 @@ struct AuthorizedKeys: Sendable {
         }
         let added: [UInt8] = line.map { Array(($0 + "\n").utf8) } ?? []
         return removed == [added[...]] ? file : added + kept
+    }
+
+    /// What the file is to hold after an edit has made `after` of `before`. Nil means no file.
+    static func settled(_ after: [UInt8], from before: [UInt8]?) -> [UInt8]? {
+        guard before != nil else { return after.isEmpty ? nil : after + madeLine }
+        guard !after.contains(Array(comment(of: "").utf8)), after.contains(madeLine) else { return after }
+        let rest: [UInt8] = after.replacing(madeLine, with: [])
+        return rest.isEmpty ? nil : rest
     }
 
     /// Does blocking work on the user's file.
@@ -128,7 +139,7 @@ struct AuthorizedKeys: Sendable {
                 let before: [UInt8]? = try read(target)
                 let after: [UInt8] = edit(before ?? [])
                 if after == before ?? [] { return }
-                if try replace(target, holding: before, with: after) { return }
+                if try replace(target, holding: before, with: AuthorizedKeys.settled(after, from: before)) { return }
             }
             throw CoterieError(.busy, "another program keeps changing \(path)")
         }
@@ -175,14 +186,24 @@ struct AuthorizedKeys: Sendable {
         throw CoterieError(.busy, "\(lock) stays in use")
     }
 
-    /// Returns false, and changes nothing, if the file no longer has the bytes `before`.
-    private func replace(_ target: String, holding before: [UInt8]?, with after: [UInt8]) throws(CoterieError) -> Bool {
+    /// Returns false, and changes nothing, if the file no longer has the bytes `before`. Nil deletes the file.
+    private func replace(_ target: String, holding before: [UInt8]?, with after: [UInt8]?) throws(CoterieError) -> Bool
+    {
         var old: stat = stat()
         if before != nil {
             guard stat(target, &old) == 0 else { throw failure("cannot examine \(target)") }
             guard old.st_mode & S_IFMT == S_IFREG, old.st_uid == geteuid(), old.st_nlink == 1 else {
                 throw CoterieError(.failed, "\(target) is not a plain file of yours with a single name")
             }
+        }
+        guard let after else {
+            guard try read(target) == before else { return false }
+            // A link to the file must not lead nowhere.
+            guard target == realPath(path.parentDirectory).map({ $0 + "/" + (path.pathComponents().last ?? "") }) else {
+                return try replace(target, holding: before, with: [])
+            }
+            guard unlink(target) == 0 else { throw failure("cannot delete \(target)") }
+            return true
         }
         let temporary: String = "\(target).coterie-\(hexadecimal(UInt64.random(in: 0 ... .max)))"
         let descriptor: Int32 = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
