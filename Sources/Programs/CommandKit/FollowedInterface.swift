@@ -13,7 +13,7 @@ package struct InterfaceAddress: Equatable {
 
     package var text: String { SocketAddress(host: host, port: 0).hostText }
 
-    func isInSubnet(_ other: SocketAddress.Host) -> Bool {
+    package func isInSubnet(_ other: SocketAddress.Host) -> Bool {
         switch (host, other) {
         case (.v4(let own), .v4(let other)): (own ^ other).leadingZeroBitCount >= prefixLength
         case (.v6(let own, _), .v6(let other, _)): (own ^ other).leadingZeroBitCount >= min(prefixLength, 64)

@@ -115,10 +115,14 @@ package func ago(_ time: String) -> String? {
 
 /// The time `span` ago, as RFC 3339 in UTC with nine digits of fraction. Searches in logs use this format.
 package func wallClockText(ago span: TimeSpan) -> String {
+    LogTime.text(nanoseconds: UInt64(max(0, (timeOfDay() - span).nanoseconds)))
+}
+
+/// The time since 1970.
+package func timeOfDay() -> TimeSpan {
     var clock = timespec()
     clock_gettime(CLOCK_REALTIME, &clock)
-    let total = Int64(clock.tv_sec) * 1_000_000_000 + Int64(clock.tv_nsec)
-    return LogTime.text(nanoseconds: UInt64(max(0, total - span.nanoseconds)))
+    return TimeSpan(nanoseconds: Int64(clock.tv_sec) * 1_000_000_000 + Int64(clock.tv_nsec))
 }
 
 /// Prints a warning on standard error. Only warnings get the prefix `warning:`; status lines and errors do not.

@@ -12,6 +12,8 @@ package struct TunnelReport: Equatable, Sendable {
     package var direct: [String] = []
     /// The hosts with which this one has an ssh session.
     package var open: [String] = []
+    /// The hosts whose rate limit may have rejected the last login.
+    package var limited: [String] = []
     package var faults: [TunnelFault] = []
 
     package init() {}
@@ -21,6 +23,7 @@ package struct TunnelReport: Equatable, Sendable {
         trial = document["trial"]?.stringValue ?? ""
         direct = list("direct").compactMap(\.stringValue)
         open = list("open").compactMap(\.stringValue)
+        limited = list("limited").compactMap(\.stringValue)
         faults = list("faults").map(TunnelFault.init)
     }
 
@@ -36,7 +39,7 @@ package struct TunnelReport: Equatable, Sendable {
     package var document: JSONValue {
         [
             "trial": .string(trial), "direct": .strings(direct), "open": .strings(open),
-            "faults": .array(faults.map(\.document)),
+            "limited": .strings(limited), "faults": .array(faults.map(\.document)),
         ]
     }
 }

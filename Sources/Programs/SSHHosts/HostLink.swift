@@ -21,21 +21,38 @@ final class HostLink {
 
     var wasRefused: Bool { ssh.wasRefused }
 
-    /// Opens the links, and returns for each whether the host has a directory for this cluster.
+    /// Opens the links, and returns for each whether the host has a directory for this cluster. `up` outlasts a ``LoginLimit``.
     static func open(_ links: [HostLink], _ bootstrap: HostBootstrap, record: HostsRecord?) async -> [Result<
         Bool, CoterieError
     >] {
         guard let loop = links.first?.loop else { return [] }
         let queue = LoginQueue()
         let programs = PackedPrograms(bootstrap.programs, loop: loop)
-        let futures: [LoopFuture<Bool>] = links.map { link in
+        func open(_ link: HostLink) -> LoopFuture<Bool> {
             let known: String? = record?.entries.first { $0.host == link.host }?.directory
             return LoopFuture(on: loop) { () async throws(CoterieError) in
                 try await link.ssh.logIn(running: bootstrap.script(known: known), queue: queue)
                 return try await link.supply(programs)
             }
         }
-        return await results(of: futures)
+        var outcomes: [Result<Bool, CoterieError>] = await results(of: links.map(open))
+        guard bootstrap.creates, !Invocation.options.timeoutGiven else { return outcomes }
+        var limited: [Int] = []
+        for (index, link) in links.enumerated() where await link.ssh.mayHaveMetRateLimit() { limited.append(index) }
+        while case let batch = limited.prefix(LoginLimit.logins), !batch.isEmpty {
+            let names: String = batch.map { links[$0].host.destination }.joined(separator: ", ")
+            writeError(
+                "coterie: waiting \(LoginLimit.quietTime), because the connection to \(names) was refused: "
+                    + LoginLimit.possibleCause)
+            for index in batch { links[index].ssh.closePipes() }
+            await loop.sleep(LoginLimit.quietTime)
+            for (index, outcome) in zip(batch, await results(of: batch.map { open(links[$0]) })) {
+                outcomes[index] = outcome
+            }
+            // A refusal after the silence has another cause.
+            limited = batch.allSatisfy { links[$0].ssh.wasRejected } ? [] : Array(limited.dropFirst(batch.count))
+        }
+        return outcomes
     }
 
     /// Copies the programs that the host asks for. Returns false if it has no directory for the cluster.

@@ -40,7 +40,9 @@ package struct RelayCommand: ParsableCommand {
 private struct RelayStarter {
     /// Clients try again and again until their timeout. For this long after a failure, the same process gets the same
     /// error without another login. Hosts lock out users whose authentication is refused repeatedly.
-    private static let pauseSeconds: (failed: Int, refused: Int) = (2, 60)
+    private static let refusalPause: TimeSpan = .seconds(60)
+    /// Older failures no longer lengthen the pauses, which keep a waiting client within a ``LoginLimit``.
+    private static let memorySeconds: Int64 = 60
 
     let route: RelayRoute
     let loop: EventLoop
@@ -63,20 +65,30 @@ private struct RelayStarter {
         }
         defer { close(lock) }
         if route.isRelayRunning { return }
+        var failures: Int = 0
         if let last = try? readFile(failureFile, limit: 1 << 20), let document = try? JSONValue(parsing: last) {
             let failure: CoterieError = RelayRoute.failure(in: last)
             let isPaused: Bool = document.int("client") == Int64(getppid()) && Int64(time(nil)) < document.int("until")
             // Starters that have waited for the lock share its holder's failure, or each would wait for all the others' logins.
             // A refusal is not shared, because this one may have a terminal or an agent.
             if isPaused || last != earlierFailure && failure.code != .notAllowed { throw failure }
+            if Int64(time(nil)) - RelayStarter.memorySeconds < document.int("until") {
+                failures = Int(clamping: min(document.int("failures"), 100))
+            }
         }
         let output: [UInt8] = try await runServer(idleTime: idleTime)
         if output.isEmpty, route.isRelayRunning { return try removeFileDurably(failureFile) }
         let failure: CoterieError = RelayRoute.failure(in: output)
-        let pause: Int =
-            failure.code == .notAllowed ? RelayStarter.pauseSeconds.refused : RelayStarter.pauseSeconds.failed
+        let wasRejected: Bool = failure.message.contains("Connection refused")
+        // A login that reaches no host does not count there.
+        if wasRejected || failure.code == .noCluster { failures += 1 }
+        let pause: TimeSpan =
+            failure.code == .notAllowed
+            ? RelayStarter.refusalPause
+            : LoginLimit.pause(afterFailure: failures, wasRejected: wasRejected, clock: timeOfDay())
         let document: JSONValue = [
-            "client": JSONValue(Int(getppid())), "until": JSONValue(time(nil) + pause),
+            "client": JSONValue(Int(getppid())), "until": .int((timeOfDay() + pause).milliseconds / 1_000),
+            "failures": JSONValue(failures),
             "error": Invocation.document(of: failure),
         ]
         try writeFileDurably(failureFile, Array(document.text().utf8), mode: 0o600)

@@ -4,13 +4,16 @@ import CommandKit
 import EventLoop
 import Glibc
 import Model
+import Client
 
 final class SSHConnection {
     /// A timeout that is long enough to stop an agent, or for a person to answer ssh's prompts.
     static let longTimeout: TimeSpan = .seconds(120)
     private static let textLimit: Int = 1 << 20
     private static let masterTimeout: TimeSpan = .seconds(10)
-    private static let attemptLimit: Int = 8
+    static let attemptLimit: Int = 8
+    /// What ssh says of a connection that sshd has dropped.
+    static let dropPhrases: [String] = ["_exchange_identification", "Connection closed by", "reset by"]
     private static let pollInterval: TimeSpan = .milliseconds(50)
 
     private enum Attempt {
@@ -48,7 +51,11 @@ final class SSHConnection {
         self.loop = loop
     }
 
-    private var hint: String { "try: ssh \(host.destination) true" }
+    static func pause(afterDrops count: Int) -> TimeSpan { .milliseconds(Int64.random(in: 100...400)) * count }
+
+    private var hint: String {
+        (wasRejected ? LoginLimit.possibleCause + "; " : "") + "try: ssh \(host.destination) true"
+    }
 
     /// Whether the host, or a jump host, has refused the user, or ssh has refused its host key.
     var wasRefused: Bool {
@@ -56,12 +63,28 @@ final class SSHConnection {
     }
     var hasWrongHostKey: Bool { complains(of: ["Host key verification failed"]) }
     /// Whether no TCP connection came about, and the host has not refused one either.
-    var wasUnreachable: Bool { complains(of: ["connect to host"]) && !complains(of: ["Connection refused"]) }
+    var wasUnreachable: Bool {
+        complains(of: ["connect to host", "not resolve"]) && !complains(of: ["Connection refused"])
+    }
+    /// Whether the host, or the first jump host, has refused the TCP connection.
+    var wasRejected: Bool { complains(of: ["connect to host"]) && complains(of: ["Connection refused"]) }
+
+    /// Whether others may have used up a rate limit of that host: this command's other logins through a jump host, or
+    /// the machines behind this one's router.
+    func mayHaveMetRateLimit() async -> Bool {
+        guard wasRejected else { return false }
+        guard !settings.hasProxy else { return true }
+        let address: SocketAddress? = await loop.blocking { [name = settings.hostName] in
+            try? resolveAddress(NodeAddresses.withPort(name), for: "ssh")
+        }
+        guard let address, !address.isLoopback else { return false }
+        return !InterfaceAddress.all().contains { $0.isInSubnet(address.host) }
+    }
 
     /// Whether sshd has closed the connection before the authentication, as it does beyond `MaxStartups`.
-    private var wasDropped: Bool {
+    var wasDropped: Bool {
         // ssh reports a closed connection for every failure of a jump host, so exclude those that have another cause.
-        status == .exited(255) && complains(of: ["_exchange_identification", "Connection closed by", "reset by"])
+        status == .exited(255) && complains(of: SSHConnection.dropPhrases)
             && !wasRefused && !complains(of: ["forwarding failed", "connect to host", "not resolve", "timed out"])
     }
 
@@ -86,7 +109,7 @@ final class SSHConnection {
             case .failed(let error): throw error
             case .dropped(let error):
                 guard attempts < SSHConnection.attemptLimit else { throw error }
-                await loop.sleep(.milliseconds(Int64.random(in: 100...400)) * attempts)
+                await loop.sleep(SSHConnection.pause(afterDrops: attempts))
             case .needsPrompt: mode = Mode(isInForeground: !queue.canChangeForeground, usesMasters: mode.usesMasters)
             }
             _ = await wait(.seconds(5)) { status != nil }

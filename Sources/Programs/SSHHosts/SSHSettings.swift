@@ -5,6 +5,7 @@ import Glibc
 import Model
 
 struct SSHSettings {
+    private(set) var hostName: String = ""
     private(set) var hasConnectTimeout: Bool = true
     private(set) var hasProxy: Bool = false
     /// Whether a master connection of the user runs for this host.
@@ -16,6 +17,7 @@ struct SSHSettings {
 
     init(of host: SSHHost, loop: EventLoop) async {
         let own: [Substring: Substring] = await SSHSettings.values(of: host.destination, loop: loop)
+        hostName = String(own["hostname"] ?? "")
         hasConnectTimeout = own["connecttimeout"] != "none"
         hasProxy = own["proxyjump"] != nil || own["proxycommand"] != nil
         hasMaster = own["controlpath"].flatMap { try? UnixSocket.connect(to: String($0)) }.map { close($0) } != nil

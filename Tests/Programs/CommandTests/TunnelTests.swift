@@ -8,13 +8,13 @@ import Wire
 @Suite struct TunnelPlanTests {
     /// The seconds at which a host logs in during an hour, if each login fails at once.
     func logins(failing kind: TunnelPlan.Failure.Kind, endpoints: Int, afterSession: Bool = false) -> [Double] {
-        var plan = TunnelPlan()
+        var plan = TunnelPlan(seed: 1)
         if afterSession { plan.follow(isOpen: true, now: .zero) }
         var times: [Double] = []
         for tick in 0..<18_000 {
             let now = MonotonicTime.zero + .milliseconds(Int64(tick) * 200)
             plan.follow(isOpen: false, now: now)
-            guard let endpoint = plan.takeLogin(among: endpoints, now: now) else { continue }
+            guard let endpoint = plan.takeLogin(among: endpoints, now: now, clock: .zero) else { continue }
             times.append(Double(tick) / 5)
             plan.loginFailed(at: endpoint, .init(kind: kind, reason: "no"), now: now)
         }
@@ -34,9 +34,9 @@ import Wire
 
     @Test func aHostThatIsOffIsTriedSoonAndThenSlowly() {
         let times = logins(failing: .other, endpoints: 1)
-        #expect(times[1] < 1)
-        #expect(most(of: times.filter { $0 > 20 }, within: 30) <= 4)
-        #expect(zip(times, times.dropFirst()).allSatisfy { $1 - $0 < 31 })
+        #expect(times.prefix(5) == [0, 1, 6, 14, 31])
+        #expect(most(of: times, within: 30) == 4)
+        #expect(zip(times, times.dropFirst()).allSatisfy { $1 - $0 < 32 })
     }
 
     @Test func aLinkThatHasJustFailedIsTriedEverySecond() {
@@ -44,46 +44,68 @@ import Wire
         #expect(zip(times, times.dropFirst()).allSatisfy { $0 >= 120 || $1 - $0 < 1.1 } && times[0] <= 1)
         #expect(most(of: times.filter { $0 > 300 }, within: 60) <= 2)
         // A host that answers may count the connections, and one that has never had a session may be off for good.
-        #expect(most(of: logins(failing: .other, endpoints: 1, afterSession: true), within: 30) <= 6)
+        #expect(most(of: logins(failing: .other, endpoints: 1, afterSession: true), within: 30) == 4)
         #expect(logins(failing: .unreachable, endpoints: 2) == logins(failing: .other, endpoints: 2))
     }
 
+    @Test func aDroppedLoginIsNoOutcomeForUpUntilItsLastTry() {
+        var plan = TunnelPlan(seed: 1)
+        var (now, tries) = (MonotonicTime.zero, 0)
+        while plan.failure == nil {
+            now = now + .milliseconds(200)
+            guard let endpoint = plan.takeLogin(among: 1, now: now, clock: .zero) else { continue }
+            tries += 1
+            plan.loginFailed(at: endpoint, .init(kind: .dropped, reason: "no"), now: now)
+        }
+        #expect(tries == 8 && now < .zero + .seconds(30))
+    }
+
+    @Test func duringUpARejectedHostKeepsSilentUntilItIsAsked() {
+        var plan = TunnelPlan(seed: 1)
+        plan.isInTrial = true
+        #expect(plan.takeLogin(among: 1, now: .zero, clock: .zero) == 0)
+        plan.loginFailed(at: 0, .init(kind: .rejected, reason: "no"), now: .zero)
+        #expect(plan.takeLogin(among: 1, now: .zero + .seconds(30), clock: .zero) == nil)
+        plan.isInTrial = false
+        #expect(plan.takeLogin(among: 1, now: .zero + .seconds(30), clock: .zero) == 0)
+    }
+
     @Test func aBrokenSessionIsReplacedAtOnceUnlessAllBreak() throws {
-        var plan = TunnelPlan()
+        var plan = TunnelPlan(seed: 1)
         var now = MonotonicTime.zero
         var gaps: [TimeSpan] = []
-        for lifetime in [60, 60, 1, 1, 1, 1] as [Int64] {
+        for lifetime in [60, 60, 1, 1, 1, 1, 1] as [Int64] {
             let ended = now
-            while plan.takeLogin(among: 1, now: now) == nil { now = now + .milliseconds(100) }
+            while plan.takeLogin(among: 1, now: now, clock: .zero) == nil { now = now + .milliseconds(100) }
             gaps.append(now - ended)
-            plan.loggedIn(at: 0)
+            plan.loggedIn(at: 0, now: now)
             plan.follow(isOpen: true, now: now)
             now = now + .seconds(lifetime)
             plan.follow(isOpen: false, now: now)
         }
-        #expect(gaps == [.zero, .zero, .zero, .milliseconds(500), .seconds(2), .seconds(4)])
+        #expect(gaps == [.zero, .zero, .zero, .seconds(1), .seconds(5), .seconds(8), .seconds(13)])
     }
 
     @Test func theOtherHostsSessionDoesNotEndThePauseAfterARefusal() {
-        var plan = TunnelPlan()
-        #expect(plan.takeLogin(among: 1, now: .zero) == 0)
+        var plan = TunnelPlan(seed: 1)
+        #expect(plan.takeLogin(among: 1, now: .zero, clock: .zero) == 0)
         plan.loginFailed(at: 0, .init(kind: .denied, reason: "no"), now: .zero)
         plan.follow(isOpen: true, now: .zero + .seconds(1))
         plan.follow(isOpen: false, now: .zero + .seconds(20))
-        #expect(plan.takeLogin(among: 1, now: .zero + .seconds(30)) == nil)
+        #expect(plan.takeLogin(among: 1, now: .zero + .seconds(30), clock: .zero) == nil)
         plan.retryNow()
-        #expect(plan.takeLogin(among: 1, now: .zero + .seconds(30)) == 0)
+        #expect(plan.takeLogin(among: 1, now: .zero + .seconds(30), clock: .zero) == 0)
     }
 
     @Test func theDirectWayIsPreferredAndOutlastsOneLostProbe() {
-        var plan = TunnelPlan()
+        var plan = TunnelPlan(seed: 1)
         plan.probed(.oneWay, now: .zero)
         #expect(!plan.usesTunnel && plan.wantsSession)
         plan.probed(.mutual, now: .zero)
         plan.probed(.none, now: .zero)
-        #expect(plan.takeLogin(among: 1, now: .zero) == nil && !plan.usesTunnel)
+        #expect(plan.takeLogin(among: 1, now: .zero, clock: .zero) == nil && !plan.usesTunnel)
         plan.probed(.none, now: .zero)
-        #expect(plan.takeLogin(among: 1, now: .zero) == 0 && plan.usesTunnel)
+        #expect(plan.takeLogin(among: 1, now: .zero, clock: .zero) == 0 && plan.usesTunnel)
     }
 }
 
@@ -143,10 +165,20 @@ import Wire
                 == Array("c coterie-tunnel-\nd coterie-tunnel-2".utf8))
     }
 
-    @Test func hostKeysKeepTheirMarkers() {
-        let found =
-            "# Host a found: line 1\n|1|x|y ssh-rsa AAAA me\n@cert-authority *.lab ssh-ed25519 BBBB\n@revoked a\n"
-        #expect(VerifiedHost.forAnyName(found) == ["* ssh-rsa AAAA", "@cert-authority * ssh-ed25519 BBBB"])
+    @Test func hostKeysHoldForAnyName() {
+        let found = "[a]:2222 ssh-rsa AAAA\n\n10.0.0.1 ssh-ed25519 BBBB root@a\nhost \n"
+        #expect(ConfinementProbe.hostKeys(in: found) == ["* ssh-ed25519 BBBB", "* ssh-rsa AAAA"])
+    }
+
+    @Test func onlyAFileThatWasMadeForTheLinesGoesWithThem() throws {
+        func change(_ file: [UInt8]?, _ id: String, adds: Bool) -> [UInt8]? {
+            let line = adds ? "key coterie-tunnel-" + id : nil
+            return AuthorizedKeys.settled(AuthorizedKeys.edited(file ?? [], removing: [id], adding: line), from: file)
+        }
+        let one = try #require(change(change(change(nil, "1", adds: true), "2", adds: true), "1", adds: false))
+        #expect(AuthorizedKeys.tunnels(in: one) == ["2"] && change(one, "2", adds: false) == nil)
+        #expect(change(one + Array("mine".utf8), "2", adds: false) == Array("mine".utf8))
+        #expect(change(change([], "1", adds: true), "1", adds: false) == [])
     }
 
     @Test func aListCannotPassOptionsOrPaths() {

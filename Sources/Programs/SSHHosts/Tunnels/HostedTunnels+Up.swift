@@ -29,7 +29,8 @@ extension HostedTunnels {
         var own: Identity = earlier
         var found: Confinement = Confinement()
         switch outcome {
-        case .confined:
+        case .confined(let hostKeys):
+            own.hostKeys = hostKeys
             try await AuthorizedKeys.withOwn(loop: loop) { keys in keys.liftBars { $0 == label } }
         case .unconfined:
             found = Confinement(obstacle: HostedTunnels.unconfinedText, bar: label)
@@ -57,7 +58,7 @@ extension HostedTunnels {
     func admit(unless obstacle: String, loop: EventLoop) async throws(CoterieError) -> TunnelHost {
         guard let own = identity else { throw CoterieError(.notFound, "its tunnels have vanished") }
         var host: TunnelHost = TunnelHost()
-        (host.id, host.key) = (own.id, own.privateKey)
+        (host.id, host.key, host.hostKeys) = (own.id, own.privateKey, own.hostKeys)
         do {
             try await authorize(own, unless: obstacle, loop: loop)
             host.endpoints = node.sshEndpoints

@@ -1,8 +1,9 @@
 // What a hosted node with `--through-ssh` has in `data/tunnels`, and its line in `authorized_keys`:
 //
 //     own.json          this host's id and key pair. Its line admits that key, and the other hosts get it in the list
-//     probe.key         during a ``ConfinementProbe``
+//     probe.key, .known during a ``ConfinementProbe``
 //     trial.json        the hosts of a running `up`, which may not be in the list yet
+//     neighbours.json   the ``Neighbours`` at each other host
 //     report.json       the ``TunnelReport``
 //     lock, entrance    of the ``TunnelService``
 //     to-ADDRESS        see ``NodeTunnels``
@@ -42,6 +43,8 @@ struct HostedTunnels: Sendable {
         var label: String = ""
         /// Whether the last ``ConfinementProbe`` with a result has found the key confined.
         var isProven: Bool = false
+        /// The keys of this host's sshd, as that probe has seen them.
+        var hostKeys: [String] = []
 
         mutating func fields(_ field: inout MessageFields) {
             field("id", &id)
@@ -49,6 +52,7 @@ struct HostedTunnels: Sendable {
             field("public", &publicKey)
             field("label", &label, mayBeAbsent: true)
             field("proven", &isProven, mayBeAbsent: true)
+            field("hostKeys", &hostKeys, mayBeAbsent: true)
         }
     }
 
@@ -248,6 +252,21 @@ struct HostedTunnels: Sendable {
         guard descriptor >= 0 else { return false }
         defer { close(descriptor) }
         return writeAll(descriptor, report.document.utf8) == nil && rename(path + ".new", path) == 0
+    }
+
+    private var neighboursFile: String { directory + "/neighbours.json" }
+
+    /// By the other host's id.
+    var storedNeighbours: [String: Neighbours] {
+        var found: [String: Neighbours] = [:]
+        for member in node.document(at: neighboursFile)?.objectValue ?? [] {
+            found[member.key] = try? Neighbours(json: member.value)
+        }
+        return found
+    }
+
+    func store(_ neighbours: [String: Neighbours]) throws(CoterieError) {
+        try node.store(.object(neighbours.map { .init($0.key, $0.value.json) }), at: neighboursFile)
     }
 
     func removeLeftovers() {

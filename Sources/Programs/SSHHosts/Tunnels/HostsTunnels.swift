@@ -3,6 +3,7 @@
 import CommandKit
 import EventLoop
 import Model
+import NodeCore
 import NodeFiles
 
 final class HostsTunnels {
@@ -38,21 +39,54 @@ final class HostsTunnels {
                         directory: host.identity?.directory ?? "")
                 }
             })
-        await group.sound.each(on: loop) { [self] host throws(CoterieError) in
-            reports[host.name] = TunnelReport(try await host.link.ask(order))
-        }
+        await logIn(from: group.sound, order)
+        await outlastRateLimits(in: group, order)
         // A login that was not confined has withdrawn lines.
         await keys.admit(group)
         // The later host of a pair is the one to fail, so that a single bad host does not take the others with it.
         let ranked: [ClusterHost] = group.filter(\.hasNode) + group.filter { !$0.hasNode }
         for (index, host) in ranked.enumerated() {
             for other in ranked[..<index] where host.failure == nil && other.failure == nil {
-                if isOpen(from: host, to: other) || isOpen(from: other, to: host) { continue }
-                if await reaches(host, other), await reaches(other, host) { continue }
+                if await areConnected(host, other) { continue }
                 let failure: CoterieError = unconnected(host, other)
                 // A node that is a member already may be needed for the majority.
                 if host.hasNode { writeWarning("\(failure)") } else { host.state.failure = failure }
             }
+        }
+    }
+
+    private func logIn(from hosts: [ClusterHost], _ order: Request.OpenTunnels) async {
+        await hosts.each(on: loop) { [self] host throws(CoterieError) in
+            reports[host.name] = TunnelReport(try await host.link.ask(order))
+        }
+    }
+
+    /// Gives each host that may have met a rate limit one more try, after a silence, and a few at a time for each server.
+    private func outlastRateLimits(in group: [ClusterHost], _ order: Request.OpenTunnels) async {
+        var untried: [ClusterHost] = group
+        while true {
+            var logins: [String: Int] = [:]
+            var batch: [ClusterHost] = []
+            var reason: String?
+            for host in untried.sound {
+                var servers: [ClusterHost] = []
+                for other in group.sound where reports[host.name]?.limited.contains(other.tunnel?.id ?? "") == true {
+                    if await !areConnected(host, other) { servers.append(other) }
+                }
+                guard let first = servers.first,
+                    servers.allSatisfy({ logins[$0.name] ?? 0 < LoginLimit.loginsPerCycle })
+                else { continue }
+                for server in servers { logins[server.name, default: 0] += 1 }
+                batch.append(host)
+                reason = reason ?? fault(from: host, to: first).map { "from \(host.name): \($0.reason)" }
+            }
+            guard !batch.isEmpty else { return }
+            writeError(
+                "coterie: waiting \(LoginLimit.quietTime) for a possible rate limit on ssh to pass, before another login "
+                    + "from \(batch.names); \(reason ?? "")")
+            await loop.sleep(LoginLimit.quietTime)
+            await logIn(from: batch, order)
+            untried.removeAll { host in batch.contains { $0 === host } }
         }
     }
 
@@ -84,9 +118,7 @@ final class HostsTunnels {
 
     func unconnected(_ one: ClusterHost, _ other: ClusterHost) -> CoterieError {
         let reasons: [String] = [(one, other), (other, one)].compactMap { from, to in
-            reports[from.name]?.faults.first { $0.to == HostsTunnels.nodeName(of: to) }.map {
-                "; from \(from.name): \($0.reason)"
-            }
+            fault(from: from, to: to).map { "; from \(from.name): \($0.reason)" }
         }
         return CoterieError(
             .unavailable,
@@ -94,6 +126,15 @@ final class HostsTunnels {
             hint: [one, other].allSatisfy { $0.tunnel?.obstacle.isEmpty == false }
                 ? "neither host admits the other's login: correct that on one, or open the nodes' TCP port between them"
                 : HostsTunnels.sshdHint)
+    }
+
+    private func fault(from host: ClusterHost, to other: ClusterHost) -> TunnelFault? {
+        reports[host.name]?.faults.first { $0.to == HostsTunnels.nodeName(of: other) }
+    }
+
+    private func areConnected(_ host: ClusterHost, _ other: ClusterHost) async -> Bool {
+        if isOpen(from: host, to: other) || isOpen(from: other, to: host) { return true }
+        return await reaches(host, other) ? await reaches(other, host) : false
     }
 
     private func isOpen(from host: ClusterHost, to other: ClusterHost) -> Bool {

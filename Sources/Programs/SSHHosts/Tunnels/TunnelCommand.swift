@@ -52,7 +52,8 @@ package struct TunnelCommand: ParsableCommand {
             {
                 let ended = LoopCondition()
                 service.onClose = { ended.signal() }
-                service.send("", descriptors: [0, 1])
+                let source: Substring = (environment("SSH_CONNECTION") ?? "").prefix { !$0.isWhitespace }
+                service.send(String(source), descriptors: [0, 1])
                 await ended.wait()
                 return service.close()
             }

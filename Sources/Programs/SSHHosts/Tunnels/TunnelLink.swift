@@ -17,6 +17,7 @@ final class TunnelLink {
 
     /// Connects a stream that the other end wants to this host's node.
     var onOpen: ((@escaping (Result<ByteStream, UVError>) -> Void) -> Void)?
+    var onNews: ((Neighbours.News) -> Void)?
     /// The other node's address, as its host has last told it.
     private(set) var announced: SocketAddress?
     private var own: TunnelSession.Hello
@@ -43,6 +44,12 @@ final class TunnelLink {
     /// Tells the other end where this host's node listens.
     func announce(_ address: SocketAddress?) {
         guard exchange(&own.address, with: address?.description) != own.address else { return }
+        for session in sessions { session.send(own) }
+    }
+
+    /// Tells the other end which hosts log in here from its address.
+    func announce(news: Neighbours.News?) {
+        guard exchange(&own.news, with: news) != news else { return }
         for session in sessions { session.send(own) }
     }
 
@@ -118,6 +125,7 @@ final class TunnelLink {
             streams?.onOpen = { [weak self] _, then in self?.onOpen?(then) }
         }
         announced = hello.address.flatMap { SocketAddress(text: $0) }.flatMap { $0.port > 0 ? $0 : nil }
+        if let news = hello.news { onNews?(news) }
         guard isNew else { return }
         // The address may have changed since the first hello.
         if session.isOutgoing { session.send(own) }

@@ -8,7 +8,8 @@ import Transport
 
 final class TunnelLogin {
     private static let options: [String] = [
-        "BatchMode=yes", "ConnectTimeout=5", "IdentitiesOnly=yes", "IdentityAgent=none",
+        "BatchMode=yes", "ConnectTimeout=\(Int(LoginLimit.connectTime.seconds))", "IdentitiesOnly=yes",
+        "IdentityAgent=none",
         "PreferredAuthentications=publickey", "GlobalKnownHostsFile=/dev/null",
         "CheckHostIP=no", "UpdateHostKeys=no", "LogLevel=ERROR", "ServerAliveInterval=3",
         // With AES instructions, the default cipher takes several times as much CPU time.
@@ -24,11 +25,12 @@ final class TunnelLogin {
 
     private var host: TunnelHost { listing.host }
 
+    /// ssh uses the first value of an option, so `own` overrides the usual ones.
     static func arguments(to endpoint: TunnelHost.Endpoint, key: String, options own: [String], command: String)
         -> [String]
     {
         ["-F", "/dev/null", "-T", "-a", "-x", "-i", key, "-p", "\(endpoint.port)"]
-            + (options + own).flatMap { ["-o", $0] } + ["--", endpoint.host, command]
+            + (own + options).flatMap { ["-o", $0] } + ["--", endpoint.host, command]
     }
 
     init(to listing: TunnelListing, at endpoint: TunnelHost.Endpoint, data: String, loop: EventLoop) {
@@ -52,6 +54,8 @@ final class TunnelLogin {
                 case let ssh? where ssh.hasWrongHostKey: .wrongHostKey
                 case let ssh? where ssh.wasRefused || error.code == .notAllowed: .denied
                 case let ssh? where ssh.wasUnreachable: .unreachable
+                case let ssh? where ssh.wasRejected: .rejected
+                case let ssh? where ssh.wasDropped: .dropped
                 default: .other
                 }
             let reason: String =

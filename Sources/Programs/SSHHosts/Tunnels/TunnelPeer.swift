@@ -17,7 +17,11 @@ final class TunnelPeer {
     let link: TunnelLink
     /// Nil for a host that has logged in here, and is not in this host's list: a new one, or a removed one.
     var listing: TunnelListing?
-    private(set) var plan: TunnelPlan = TunnelPlan()
+    private(set) var plan: TunnelPlan = TunnelPlan(seed: .random(in: 0 ... .max))
+    private(set) var neighbours: Neighbours = Neighbours()
+    /// The ids of the listed hosts but this peer.
+    private var others: [String] = []
+    private var isBehindRouter: Bool = false
     private var address: SocketAddress?
     private let ownID: String
     private let data: String
@@ -32,6 +36,37 @@ final class TunnelPeer {
         self.ownID = ownID
         self.data = data
         self.loop = loop
+        link.onNews = { [unowned self] in
+            neighbours.learn($0)
+            updateShare()
+        }
+    }
+
+    /// Takes over a new list of the hosts, and what an earlier process has stored.
+    func follow(_ listing: TunnelListing, among ids: [String], stored: Neighbours?) {
+        self.listing = listing
+        others = ids.filter { $0 != listing.host.id }
+        if let stored, neighbours == Neighbours() {
+            neighbours = stored
+            if let index = endpoints.firstIndex(where: { $0.host == stored.endpoint }) {
+                plan.remember(endpoint: index)
+            }
+        }
+        updateShare()
+    }
+
+    private func updateShare() {
+        let own: [InterfaceAddress] = InterfaceAddress.all()
+        let addresses: [SocketAddress] = endpoints.compactMap { SocketAddress(text: NodeAddresses.withPort($0.host)) }
+        let isNear: Bool =
+            !addresses.isEmpty && addresses.allSatisfy { place in own.contains { $0.isInSubnet(place.host) } }
+        isBehindRouter = !isNear
+        plan.share = neighbours.share(of: ownID, among: others, isOnSameNetwork: isNear)
+    }
+
+    /// Whether the last login may have met a rate limit that other machines at this host's address have set off.
+    var mayBeLimited: Bool {
+        plan.wantsSession && !link.isOpen && plan.failure?.mayBeRateLimit == true && isBehindRouter
     }
 
     /// Its sshd's endpoints. An address that this host has too would lead here, as with containers on different machines.
@@ -44,7 +79,8 @@ final class TunnelPeer {
     func fault(from name: String) -> TunnelFault? {
         guard let listing, plan.wantsSession, !link.isOpen else { return nil }
         if let failure = plan.failure {
-            return TunnelFault(from: name, to: listing.name, reason: failure.reason, isRefusal: failure.kind == .denied)
+            let reason: String = failure.reason + (failure.kind == .rejected ? " (\(LoginLimit.possibleCause))" : "")
+            return TunnelFault(from: name, to: listing.name, reason: reason, isRefusal: failure.kind == .denied)
         }
         guard endpoints.isEmpty else { return nil }
         let obstacle: String = listing.host.obstacle.isEmpty ? "its sshd has no other address" : listing.host.obstacle
@@ -57,6 +93,7 @@ final class TunnelPeer {
     var rank: Int { (listing == nil ? 0 : 2) + (link.isOpen ? 1 : 0) }
 
     func retryNow() { plan.retryNow() }
+    func setInTrial(_ isInTrial: Bool) { plan.isInTrial = isInTrial && isBehindRouter }
 
     /// `gossiped` is the node's address according to this host's agent.
     func tick(gossiped: SocketAddress?, onSession: @escaping (TunnelSession) -> Void) {
@@ -71,14 +108,15 @@ final class TunnelPeer {
         if let address, plan.takeProbe(now: loop.now) { probe(address) }
         if plan.closesSession(now: loop.now), link.isIdle { link.closeSessions() }
         guard login == nil, !link.isOpen, plan.wantsSession, let listing, case let endpoints = endpoints,
-            let index = plan.takeLogin(among: endpoints.count, now: loop.now)
+            let index = plan.takeLogin(among: endpoints.count, now: loop.now, clock: timeOfDay())
         else { return }
         let attempt = TunnelLogin(to: listing, at: endpoints[index], data: data, loop: loop)
         login = attempt
         loop.spawn { [self] in
             switch await attempt.open() {
             case .success(let session):
-                plan.loggedIn(at: index)
+                plan.loggedIn(at: index, now: loop.now)
+                neighbours.endpoint = endpoints[index].host
                 onSession(session)
                 // The other end may yet stay silent.
                 while !session.isClosed, !link.isOpen { await loop.sleep(.milliseconds(20)) }

@@ -1,5 +1,5 @@
 // Decides how this host reaches one other: when to try the direct way, when and where to log in, and whether streams
-// take the tunnel. Pure.
+// take the tunnel. The logins of all hosts together stay within a ``LoginLimit``. Pure.
 import Model
 
 struct TunnelPlan {
@@ -19,11 +19,18 @@ struct TunnelPlan {
             case wrongHostKey
             /// The host has not answered, or there is no route to it.
             case unreachable
+            /// The connection was refused.
+            case rejected
+            /// sshd has closed the connection before the authentication, as it does beyond `MaxStartups`.
+            case dropped
             case other
         }
 
         var kind: Kind
         var reason: String
+
+        /// A rate limit rejects connections. That looks like a timeout when the server also limits its error messages.
+        var mayBeRateLimit: Bool { kind == .rejected || kind == .unreachable }
     }
 
     /// One pass over the endpoints of the other host.
@@ -32,7 +39,7 @@ struct TunnelPlan {
         var left: [Int] = []
         /// The most telling failure so far.
         var failure: Failure?
-        var hasReachedHost: Bool = false
+        var drops: Int = 0
     }
 
     private static let probePauses: (direct: TimeSpan, tunnelled: TimeSpan) = (.seconds(5), .seconds(30))
@@ -40,17 +47,23 @@ struct TunnelPlan {
     private static let settleTime: TimeSpan = .seconds(12)
     /// The host that did not open the last session leaves the other this head start.
     private static let headStart: TimeSpan = .seconds(1)
-    /// fail2ban's default is five refusals in ten minutes.
+    /// For a host that has its address alone. They keep its refusals below a ban.
     private static let refusalPauses: [TimeSpan] = [.seconds(60), .seconds(300), .seconds(900)]
-    /// `ufw limit` admits five connections in 30 seconds, so the first quick tries must soon become slower than that.
-    private static let pauses: [TimeSpan] =
-        [.milliseconds(500), .seconds(2), .seconds(4)] + Array(repeating: .seconds(8), count: 15) + [.seconds(30)]
-    /// For this long after a session, an unreachable host is tried without growing pauses, which no limit of the host can
-    /// count. A flapping link may return for only a few seconds, and work on the host ends unless a session uses those.
+    /// The pauses in the first minute without a session. They spread a host's allowance over a window. Later, each login
+    /// follows a silence that lifts a limit, whoever has set it off.
+    private static let quickLogins: (time: TimeSpan, pauses: [TimeSpan]) = (
+        .seconds(60), [.seconds(1), .seconds(5), .seconds(8)]
+    )
+    /// For this long after a session, a host that does not answer at all is tried without growing pauses, because no limit
+    /// counts packets that do not arrive. A flapping link may return for only a few seconds, and work on the host ends
+    /// unless a session uses those.
     private static let eagerLogins: (time: TimeSpan, pause: TimeSpan) = (.seconds(120), .seconds(1))
     /// A session that ends sooner counts as a failed login, so that a host that drops each is not dialled in a loop.
     private static let soundSessionTime: TimeSpan = .seconds(10)
 
+    var share: LoginLimit.Share = LoginLimit.Share()
+    /// Whether an `up` decides when to try again after a possible rate limit. It talks to all hosts, and needs no cycle.
+    var isInTrial: Bool = false
     private(set) var reach: Reach = .unknown
     /// Why the last round of logins has failed.
     private(set) var failure: Failure?
@@ -61,12 +74,22 @@ struct TunnelPlan {
     private var failedRounds: Int = 0
     private var eagerRounds: Int = 0
     private var eagerUntil: MonotonicTime = .zero
+    private var quickUntil: MonotonicTime?
+    /// Whether this round ignores the limit: one for `up`, or the first to a host that has never been reached.
+    private var isUrgent: Bool = true
+    private var awaitsUp: Bool = false
+    private var loginStart: MonotonicTime = .zero
+    /// The latest logins that a limit may have counted.
+    private var counted: [MonotonicTime] = []
+    private var generator: SeededGenerator
     private var refusals: Int = 0
     private var firstEndpoint: Int = 0
-    private var provenEndpoint: Int?
+    private(set) var provenEndpoint: Int?
     private var round: Round = Round()
     private var distrusted: [Int: MonotonicTime] = [:]
     private var openSince: MonotonicTime?
+
+    init(seed: UInt64) { generator = SeededGenerator(seed: seed) }
 
     var usesTunnel: Bool { reach == .none }
     var wantsSession: Bool { reach != .mutual }
@@ -98,9 +121,13 @@ struct TunnelPlan {
 
     // MARK: - Logins
 
+    /// An earlier process has logged in at this endpoint. Its neighbours may be starting too, as after a power cut.
+    mutating func remember(endpoint: Int) { (firstEndpoint, provenEndpoint, isUrgent) = (endpoint, endpoint, false) }
+
     /// `up` may have repaired something, and waits for the outcome.
     mutating func retryNow() {
         (failure, nextRound, failedRounds, refusals, distrusted, round) = (nil, .zero, 0, 0, [:], Round())
+        (isUrgent, awaitsUp, quickUntil) = (true, false, nil)
         if nextProbe != .distantFuture { nextProbe = .zero }
     }
 
@@ -108,58 +135,106 @@ struct TunnelPlan {
     mutating func follow(isOpen: Bool, now: MonotonicTime) {
         if isOpen {
             openSince = openSince ?? now
-            round = Round()
+            (round, isUrgent, awaitsUp) = (Round(), false, false)
             if failure?.kind != .denied { failure = nil }
             return
         }
         guard let since = openSince.take() else { return }
         (eagerRounds, eagerUntil) = (0, now + TunnelPlan.eagerLogins.time)
+        quickUntil = now + TunnelPlan.quickLogins.time
         if now - since >= TunnelPlan.soundSessionTime { failedRounds = 0 }
-        let pause: TimeSpan = failedRounds == 0 ? .zero : nextPause
-        let next: MonotonicTime = now + pause + (provenEndpoint == nil ? TunnelPlan.headStart : .zero)
+        let pause: TimeSpan =
+            (failedRounds == 0 ? .zero : quickPause) + (provenEndpoint == nil ? TunnelPlan.headStart : .zero)
+        let next: MonotonicTime = now + pause + LoginLimit.spacing * (share.index % LoginLimit.logins)
         nextRound = failure?.kind == .denied ? max(nextRound, next) : next
         failedRounds += 1
     }
 
-    private var nextPause: TimeSpan { TunnelPlan.pauses[min(max(failedRounds - 1, 0), TunnelPlan.pauses.count - 1)] }
+    private var quickPause: TimeSpan {
+        TunnelPlan.quickLogins.pauses[min(max(failedRounds - 1, 0), TunnelPlan.quickLogins.pauses.count - 1)]
+    }
 
-    /// The endpoint at which to log in now, out of `count`. Not to be called during a login.
-    mutating func takeLogin(among count: Int, now: MonotonicTime) -> Int? {
-        guard wantsSession, openSince == nil, now >= nextRound else { return nil }
+    private func isQuick(_ now: MonotonicTime) -> Bool { share.allowance != nil && now < quickUntil ?? .zero }
+    private func isEager(_ now: MonotonicTime) -> Bool { share.allowance != nil && now < eagerUntil }
+
+    private func isWithinLimit(now: MonotonicTime, clock: TimeSpan) -> Bool {
+        let recent: Int = counted.count { now - $0 < LoginLimit.window }
+        guard recent < share.allowance ?? 1 else { return false }
+        guard share.count > 1 else { return isQuick(now) || isEager(now) || recent == 0 }
+        if refusals == 0, isQuick(now) || isEager(now) { return true }
+        return recent == 0 && share.hasTurn(at: clock, wasRefused: refusals > 0)
+    }
+
+    /// The endpoint at which to log in now, out of `count`. `clock` is the time of day. Not to be called during a login.
+    mutating func takeLogin(among count: Int, now: MonotonicTime, clock: TimeSpan) -> Int? {
+        guard wantsSession, openSince == nil, now >= nextRound, !(awaitsUp && isInTrial) else { return nil }
+        quickUntil = quickUntil ?? now + TunnelPlan.quickLogins.time
+        guard isUrgent || isWithinLimit(now: now, clock: clock) else { return nil }
         round.left.removeAll { $0 >= count }
         if round.left.isEmpty {
             let all: [Int] = (0..<count).map { (firstEndpoint + $0) % count }
             round = Round(left: all.filter { distrusted[$0] ?? .zero <= now })
         }
+        loginStart = now
         return round.left.isEmpty ? nil : round.left.removeFirst()
     }
 
-    mutating func loggedIn(at endpoint: Int) {
+    mutating func loggedIn(at endpoint: Int, now: MonotonicTime) {
+        countLogin(now: now)
         (firstEndpoint, provenEndpoint, refusals, failure, round) = (endpoint, endpoint, 0, nil, Round())
     }
 
+    private mutating func countLogin(now: MonotonicTime) {
+        counted = counted.suffix(LoginLimit.logins - 1) + [min(now, loginStart + LoginLimit.connectTime)]
+    }
+
     mutating func loginFailed(at endpoint: Int, _ found: Failure, now: MonotonicTime) {
-        let refusalPause: TimeSpan = TunnelPlan.refusalPauses[min(refusals, TunnelPlan.refusalPauses.count - 1)]
-        if found.kind == .denied {
-            // Several endpoints usually lead to one sshd, so the next has to wait as well.
-            (failure, round, nextRound, firstEndpoint) = (found, Round(), now + refusalPause, endpoint + 1)
-            refusals += 1
-            return
+        // After a rejection, a timeout may be a rate limit's.
+        if found.kind == .rejected, endpoint == provenEndpoint ?? endpoint { eagerUntil = .zero }
+        if found.kind != .unreachable || !isEager(now) { countLogin(now: now) }
+        let jitter: TimeSpan = found.kind == .dropped ? .milliseconds(.random(in: 0...1_000, using: &generator)) : .zero
+        switch found.kind {
+        case .denied: return wasRefused(at: endpoint, found, now: now)
+        case .dropped where isUrgent && round.drops + 1 < SSHConnection.attemptLimit:
+            round.drops += 1
+            round.left.insert(endpoint, at: 0)
+            return nextRound = now + jitter * round.drops
+        case .wrongHostKey: distrusted[endpoint] = now + TunnelPlan.refusalPauses[1]
+        default: break
         }
-        if found.kind == .wrongHostKey { distrusted[endpoint] = now + TunnelPlan.refusalPauses[1] }
-        if round.failure == nil || found.kind == .wrongHostKey && provenEndpoint == nil { round.failure = found }
-        // An endpoint that has worked is the likely one, so the others get only every fourth round.
-        if endpoint == provenEndpoint, found.kind != .wrongHostKey, (failedRounds + eagerRounds) % 4 != 0 {
-            round.left = []
-        }
-        round.hasReachedHost = round.hasReachedHost || found.kind != .unreachable
+        let isMoreTelling: Bool =
+            provenEndpoint == nil
+            && (found.kind == .wrongHostKey || found.kind != .unreachable && round.failure?.kind == .unreachable)
+        if round.failure == nil || isMoreTelling { round.failure = found }
+        if endpoint == provenEndpoint, found.kind != .wrongHostKey { round.left = alternatives(after: found, now: now) }
         guard round.left.isEmpty else { return }
         failure = round.failure
-        if !round.hasReachedHost, now < eagerUntil {
+        awaitsUp = isUrgent && isInTrial && failure?.mayBeRateLimit == true
+        isUrgent = false
+        if isEager(now), failure?.kind == .unreachable {
             eagerRounds += 1
             return nextRound = now + TunnelPlan.eagerLogins.pause
         }
         failedRounds += 1
-        nextRound = now + nextPause
+        nextRound = now + jitter + (isQuick(now) || isEager(now) ? quickPause : .zero)
+    }
+
+    /// The endpoints to try after the one that has worked. They usually lead to the same sshd, so they get only every
+    /// fourth round, and none of a quick round in which that has answered.
+    private func alternatives(after found: Failure, now: MonotonicTime) -> [Int] {
+        let rounds: Int = failedRounds + eagerRounds
+        guard rounds % 4 == 0, isUrgent || found.kind == .unreachable || !isQuick(now) else { return [] }
+        guard !isUrgent, !isEager(now), !round.left.isEmpty else { return round.left }
+        // Each now takes a login from the budget, so they alternate, and not before the proven one has had its tries.
+        return rounds == 0 ? [] : [round.left[(rounds / 4 - 1) % round.left.count]]
+    }
+
+    private mutating func wasRefused(at endpoint: Int, _ found: Failure, now: MonotonicTime) {
+        let own: TimeSpan = TunnelPlan.refusalPauses[min(refusals, TunnelPlan.refusalPauses.count - 1)]
+        // The neighbours have the same key, so their first refusals have used up the address's share.
+        let pause: TimeSpan = share.count > 1 ? LoginLimit.banWindow : own
+        // Several endpoints usually lead to one sshd, so the next has to wait as well.
+        (failure, round, nextRound, firstEndpoint, isUrgent) = (found, Round(), now + pause, endpoint + 1, false)
+        refusals += 1
     }
 }

@@ -26,6 +26,9 @@ final class TunnelService {
     private var routes: [SocketAddress: Listener] = [:]
     private var strangers: [String: MonotonicTime] = [:]
     private var sessions: [TunnelSession] = []
+    private var sources: LoginSources = LoginSources()
+    /// What the file has, by the other host's id.
+    private var stored: [String: Neighbours] = [:]
     private var trial: String = ""
     private var ownName: String = ""
     private var ownAddress: SocketAddress?
@@ -45,6 +48,7 @@ final class TunnelService {
         guard try HostedNode.lockForThisProcess(tunnels.lock) else { return }
         raiseDescriptorLimit()
         tunnels.removeLeftovers()
+        stored = tunnels.storedNeighbours
         let entrance = try Listener(loop: loop, adopting: try UnixSocket.listen(at: tunnels.entrance))
         entrance.onConnection = { [self] in accept($0) }
         let timer = LoopTimer(loop: loop)
@@ -70,11 +74,19 @@ final class TunnelService {
                 }
                 if isWritten { written = report }
             }
+            await storeNeighbours()
             await loop.sleep(TunnelService.tick)
         }
         timer.close()
         for peer in peers.values { peer.close() }
         tunnels.removeLeftovers()
+    }
+
+    /// A failed write, as on a full disk, is repeated with the next change. Until then it only costs time after a restart.
+    private func storeNeighbours() async {
+        let current: [String: Neighbours] = peers.filter { $1.listing != nil }.mapValues(\.neighbours)
+        guard exchange(&stored, with: current) != current else { return }
+        await loop.blocking { [tunnels] in try? tunnels.store(current) }
     }
 
     private var report: TunnelReport {
@@ -83,6 +95,7 @@ final class TunnelService {
         for (id, peer) in peers.sorted(by: { $0.key < $1.key }) {
             if [.oneWay, .mutual].contains(peer.plan.reach) { report.direct.append(id) }
             if peer.link.isOpen { report.open.append(id) }
+            if peer.mayBeLimited { report.limited.append(id) }
             if let fault = peer.fault(from: ownName) { report.faults.append(fault) }
         }
         return report
@@ -91,7 +104,11 @@ final class TunnelService {
     private func follow(_ orders: HostedTunnels.Orders) {
         ownName = orders.listings.first { $0.host.id == ownID }?.name ?? ownName
         for peer in peers.values { peer.listing = nil }
-        for listing in orders.listings where listing.host.id != ownID { peer(listing.host.id).listing = listing }
+        let ids: [String] = orders.listings.map(\.host.id)
+        for listing in orders.listings where listing.host.id != ownID {
+            peer(listing.host.id).follow(listing, among: ids, stored: stored[listing.host.id])
+        }
+        for peer in peers.values { peer.setInTrial(orders.trial != nil) }
         guard let run = orders.trial, exchange(&trial, with: run) != run else { return }
         for peer in peers.values { peer.retryNow() }
     }
@@ -119,6 +136,7 @@ final class TunnelService {
             strangers[id] = peer.listing != nil || peer.link.isOpen ? nil : strangers[id] ?? loop.now
             guard let since = strangers[id], loop.now - since >= TunnelService.strangerTime else { continue }
             strangers[id] = nil
+            sources.forget(id)
             peers.removeValue(forKey: id)?.close()
         }
         followRoutes()
@@ -151,7 +169,7 @@ final class TunnelService {
         guard sessions.count < TunnelService.sessionLimit, let socket = stream.descriptor,
             let holder = try? DescriptorLines(loop: loop, adopting: fcntl(socket, F_DUPFD_CLOEXEC, 3))
         else { return }
-        holder.onLine = { [self] _, descriptors in
+        holder.onLine = { [self] source, descriptors in
             let streams: [ByteStream] = descriptors.compactMap { try? ByteStream.adopt(loop: loop, descriptor: $0) }
             guard streams.count == 2 else {
                 for stream in streams { stream.close() }
@@ -164,7 +182,9 @@ final class TunnelService {
                 guard let id = TunnelSession.hello(in: frame)?.id, id != ownID, id.utf8.count <= 32,
                     peers[id] != nil || peers.count < TunnelService.sessionLimit
                 else { return session.close() }
+                sources.record(id, from: source, now: loop.now)
                 peer(id).link.add(session, hello: frame)
+                for (id, peer) in peers { peer.link.announce(news: sources.news(for: id)) }
             }
             sessions.append(session)
         }

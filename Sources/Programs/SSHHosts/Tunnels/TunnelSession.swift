@@ -21,11 +21,13 @@ final class TunnelSession {
         var epoch: String = ""
         /// The address of the sender's node, once that listens.
         var address: String?
+        var news: Neighbours.News?
 
         mutating func fields(_ field: inout MessageFields) {
             field("id", &id)
             field("epoch", &epoch)
             field("address", &address)
+            field("neighbours", &news, mayBeAbsent: true)
         }
     }
 
