@@ -128,7 +128,7 @@ extension Reconciler {
         }
         let leases: LeafLeases = view.leafLeases(of: job)
         guard let leaf = leases.leaves[pod.name] else { return false }
-        return !leaf.isMovable || view.now - lastChance(of: id, now: view.now) < leases.timeout
+        return !leaf.endsWithLease || view.now - lastChance(of: id, now: view.now) < leases.timeout
     }
 
     /// The leaf pods on a node that is down which must not be replaced yet, because their lease has not ended and they
@@ -152,7 +152,7 @@ extension Reconciler {
             let leases: LeafLeases = leasesOfJob[name] ?? view.leafLeases(of: job)
             leasesOfJob[name] = leases
             guard let leaf = leases.leaves[pod.name] else { return false }
-            if !leaf.isMovable || immovableLeaves.contains(pod.uid) {
+            if !leaf.endsWithLease || immovableLeaves.contains(pod.uid) {
                 guard !seemsEnded else { return false }
                 immovable.insert(pod.uid)
             }

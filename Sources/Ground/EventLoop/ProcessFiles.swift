@@ -4,7 +4,7 @@ import Glibc
 /// The fields of `/proc/ID/stat`.
 package struct ProcessStat: Sendable {
     package let id: Int32
-    /// False for a zombie.
+    /// False for a zombie. A process whose main thread has ended looks like one, but lives as long as another thread does.
     package let isAlive: Bool
     package let parent: Int32
     package let group: Int32
@@ -27,7 +27,8 @@ package struct ProcessStat: Sendable {
             let session = Int32(fields[3]), let start = UInt64(fields[19]), let pages = UInt64(fields[21])
         else { return nil }
         (self.id, self.parent, self.group, self.session) = (id, parent, group, session)
-        (isAlive, startTicks, residentPages) = (fields[0] != "Z" && fields[0] != "X", start, pages)
+        isAlive = fields[0] != "Z" && fields[0] != "X" || Int(fields[17]) ?? 0 > 1
+        (startTicks, residentPages) = (start, pages)
         cpuTicks = fields[11...14].compactMap { UInt64($0) }.reduce(0, &+)
     }
 }

@@ -14,6 +14,12 @@ public struct NodeIsolation: OptionSet, Hashable, Sendable {
     public static let unsandboxed: NodeIsolation = NodeIsolation(rawValue: 32)
     /// `up --hosts` has started the node, which therefore hides `~/.ssh` from other people's jobs.
     public static let hosted: NodeIsolation = NodeIsolation(rawValue: 64)
+    /// The node's agent has just started, and does not know yet whether its host allows the sandbox.
+    public static let untested: NodeIsolation = NodeIsolation(rawValue: 128)
+
+    /// Whether the pod must wait until the node knows if it ``admits(_:)`` it. That says yes meanwhile, so that the restart
+    /// of an agent changes nothing for the pods that run.
+    public func postpones(_ pod: PodSpec) -> Bool { contains(.untested) && !pod.isOfPlainJob }
 
     public func admits(_ pod: PodSpec) -> Bool {
         pod.isOfPlainJob ? contains(.runsPlainJobs) : !contains(.onlyPlainJobs)

@@ -39,7 +39,10 @@ extension LeafMachine {
             let hasQuickShard: Bool = !waiting.isEmpty && (conditions.window > 1 || window > LeafMachine.slowWindow)
             slot.release(unlessFresh: slotWait == .reserving || hasQuickShard, now: now)
         }
-        if slotWait == .awaiting, slot.acquire(crowdLimit: nextTaskToRun?.crowdLimit, now: now, &effects) {
+        if hasStuckProgram { slot.release(unlessFresh: false, now: now) }
+        if slotWait == .awaiting, !hasStuckProgram,
+            slot.acquire(crowdLimit: nextTaskToRun?.crowdLimit, now: now, &effects)
+        {
             slotWait = .reserving
         }
         ask(upTo: window)

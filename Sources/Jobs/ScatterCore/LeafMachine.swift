@@ -105,6 +105,8 @@ public struct LeafMachine {
     /// The leaf's exit code, once it has been told to stop and waits for its program.
     var pendingExit: Int32?
     var program: Program?
+    /// See ``programStuck()``.
+    var hasStuckProgram: Bool = false
     var preparation: Request = .none
     var epochCheck: Request = .none
     /// The epoch of the latest root. Each new root has a higher epoch.

@@ -109,7 +109,7 @@ public struct SilentLeaves: Sendable {
             guard let leaf = leases.leaves[pod] else { return since <= askedAt }
             // An agent that has just started gives a node's id until gossip brings its name. That is not a move.
             if leaf.node != node, NodeID(text: leaf.node) == nil, NodeID(text: node) == nil { return since <= askedAt }
-            return leaf.isMovable && now - since >= leases.timeout * SilentLeaves.unreachableFactor
+            return leaf.endsWithLease && now - since >= leases.timeout * SilentLeaves.unreachableFactor
         }
         let known: [String: String] = inherited ?? leases.leaves.filter { !answered.contains($0.key) }.mapValues(\.node)
         inherited = known.filter { !isDead($0.key, on: $0.value, silentSince: began) }
@@ -129,6 +129,8 @@ public struct SilentLeaves: Sendable {
         var places: [(pod: String, node: String)] = entries.values.filter { now - $0.since >= SilentLeaves.quietWait }
             .map { ($0.running.pod, $0.running.node) }
         if now - began >= SilentLeaves.quietWait { places += (inherited ?? [:]).map { ($0.key, $0.value) } }
+        // The job's document explains the wait for an unkillable process, whose node does answer.
+        places.removeAll { leases.leaves[$0.pod]?.isUnkillable == true }
         guard let (pod, node) = places.min(by: <) else { return nil }
         let end: String =
             leases.leaves[pod]?.isMovable == false

@@ -54,6 +54,8 @@ final class CommandProcess {
 
     /// Called once, never from within a call of this class.
     var onEnd: ((End) -> Void)?
+    /// Called if ``isStuck`` becomes true, and ``onEnd`` then waits for the processes. Without it, ``onEnd`` does not.
+    var onStuck: (() -> Void)?
     /// See ``FailureAdvice/returnedPaths``.
     var returnedPaths: [String]?
     /// They decide what becomes of the processes that the command leaves running.
@@ -74,6 +76,10 @@ final class CommandProcess {
     private let scratch: String
     private var verdict: AttemptOutcome?
     private var stopping: TreeStop?
+    /// Whether ``stop(as:wait:)`` has signalled the command.
+    private(set) var isStopping: Bool = false
+    /// How the command's own process has ended, and whether processes that it had left running were killed.
+    private var ownEnd: (status: ChildProcess.ExitStatus, killsBackground: Bool)?
     private let mark: String = String(UInt64.random(in: .min ... .max), radix: 16)
     private let startedAt: Int = AttemptTiming.wallClock
     private let spawned: ContinuousClock.Instant = .now
@@ -178,7 +184,8 @@ final class CommandProcess {
     }
 
     var input: ByteStream? { child?.input }
-    var isStopping: Bool { stopping != nil }
+    /// See ``TreeStop/isStuck``. Such a process may hold locks on the command's files, so whoever changes them may hang too.
+    var isStuck: Bool { stopping?.isStuck ?? false }
 
     /// Stops the command once it has run for `time` in all. Replaces an earlier limit; nil removes it.
     func limit(to time: TimeSpan?, wait: TimeSpan) {
@@ -189,12 +196,26 @@ final class CommandProcess {
     /// Ends the command early, as ``TreeStop`` describes. Its outcome is `verdict`, whatever its exit code. A command
     /// that is being stopped already keeps its verdict and its time.
     func stop(as verdict: AttemptOutcome, wait: TimeSpan) {
-        guard end == nil, self.verdict == nil, let tree = tree(withDaemons: true) else { return }
+        guard end == nil, self.verdict == nil, stopping == nil else { return }
         self.verdict = verdict
-        stopping = TreeStop(tree, wait: wait, loop: loop)
+        isStopping = true
+        beginStop(withDaemons: true)?.terminate(wait: wait)
     }
 
-    func kill() { if end == nil { _ = tree(withDaemons: true)?.kill() } }
+    func kill() {
+        guard end == nil else { return }
+        _ = tree(withDaemons: true)?.kill()
+        beginStop(withDaemons: true)?.noteKill()
+    }
+
+    private func beginStop(withDaemons: Bool) -> TreeStop? {
+        guard stopping == nil, let tree = tree(withDaemons: withDaemons) else { return stopping }
+        stopping = TreeStop(tree, loop: loop) { [self] in
+            if let onStuck { return onStuck() }
+            finish(ownEnd?.status ?? .signaled(SIGKILL), killsBackground: ownEnd?.killsBackground ?? false)
+        }
+        return stopping
+    }
 
     /// The command's processes, including those that `timeout`, `setsid` or job control have moved out of its process
     /// group. A daemon is a process in its own session that has neither the output pipe nor a file in `$COTERIE_OUT`
@@ -225,14 +246,15 @@ final class CommandProcess {
 
     private func abandon(as verdict: AttemptOutcome) {
         (self.verdict, output) = (verdict, ResultBuffer(directory: scratch))
-        child?.killGroup(SIGKILL)
+        kill()
     }
 
     private func exited(_ status: ChildProcess.ExitStatus) {
+        guard end == nil else { return }
+        ownEnd = (status, false)
         if let stopping { return stopping.awaitRest { [self] in finish(status, killsBackground: false) } }
         guard case .exited = status, verdict == nil else {
-            kill()
-            return finish(status, killsBackground: false)
+            return killRest(after: status, withDaemons: true, killsBackground: false)
         }
         // A strict job kills daemons too, because they would carry state over to the next shard.
         let endsDaemons: Bool = shell?.isStrict == true && results != nil
@@ -246,9 +268,17 @@ final class CommandProcess {
             while verdict == nil, awaitsBackground(), loop.now < until { await loop.sleep(.milliseconds(20)) }
             guard stopping == nil else { return exited(status) }
             let killsBackground: Bool = verdict == nil && rules != .checked && hasBackground
-            _ = tree(withDaemons: verdict != nil || endsDaemons)?.kill()
-            finish(status, killsBackground: killsBackground)
+            killRest(after: status, withDaemons: verdict != nil || endsDaemons, killsBackground: killsBackground)
         }
+    }
+
+    private func killRest(after status: ChildProcess.ExitStatus, withDaemons: Bool, killsBackground: Bool) {
+        guard tree(withDaemons: withDaemons)?.kill() == false, let stop = beginStop(withDaemons: withDaemons) else {
+            return finish(status, killsBackground: killsBackground)
+        }
+        ownEnd = (status, killsBackground)
+        stop.noteKill()
+        stop.awaitRest { [self] in finish(status, killsBackground: killsBackground) }
     }
 
     private var isOutputHeld: Bool {
@@ -286,8 +316,8 @@ final class CommandProcess {
             checked = CheckedLine.End(status: .exited(127), isOwn: false, notice: notice)
             status = checked.status
         }
-        var notices: [String] = []
-        if status != .exited(0) {
+        var notices: [String] = isStuck ? [TreeStop.stuckNotice] : []
+        if status != .exited(0), !isStuck {
             notices = FailureAdvice(directory: directory, results: results, returnedPaths: returnedPaths).lines(
                 after: standardError)
         }
@@ -317,6 +347,7 @@ final class CommandProcess {
         }
         child?.output?.readRemaining { store($0) }
         if leavesDaemons { child?.output?.onBytes = { _ in } } else { child?.output?.close() }
+        stopping?.close()
         let wasFull: Bool = disk.finish(standardError: standardError)
         if verdict == nil, let excess = disk.excess { verdict = .notStored(excess) }
         if verdict == nil, wasFull { verdict = .notStored("its disk was full") }
@@ -336,7 +367,7 @@ final class CommandProcess {
         end.isOwn = checked.isOwn && shell?.notes?.hasFailedBeforeLastStage != true
         self.end = end
         let report = onEnd
-        onEnd = nil
+        (onEnd, onStuck) = (nil, nil)
         report?(end)
     }
 }

@@ -49,6 +49,8 @@ package final class StreamProcess {
     /// ``isCongested`` has become false.
     package var onDrain: (() -> Void)?
     package var onExit: ((Exit) -> Void)?
+    /// Called if ``isStuck`` becomes true, and ``onExit`` then waits for the processes. Without it, ``onExit`` does not.
+    package var onStuck: (() -> Void)?
 
     private let loop: EventLoop
     private let run: CheckedLine.Run
@@ -71,7 +73,10 @@ package final class StreamProcess {
     private var isInputClosed = false
     /// Whether the child was killed or is being stopped, so that its answers no longer count.
     private var isKilled = false
-    private var stopping: TreeStop?
+    private lazy var stopping: TreeStop = TreeStop(tree, loop: loop) { [unowned self] in stuck() }
+    /// How the child itself has ended, while its other processes are awaited.
+    private var ownStatus: ChildProcess.ExitStatus?
+    private var isOver: Bool = false
     private var fault: CoterieError?
     /// Answers that were parsed but not delivered, because a callback killed the child.
     private var undelivered: [UInt64] = []
@@ -104,10 +109,7 @@ package final class StreamProcess {
         answers = StreamAnswers(framing: framing, sizeLimit: sizeLimit)
         if framing == .tagged { tagged = TaggedLines(seed: .random(in: 1 << 31 ... .max), sizeLimit: sizeLimit) }
         watchdog = LoopTimer(loop: loop)
-        report = { [self] status in
-            guard let stopping else { return ended(status) }
-            stopping.awaitRest { [self] in ended(status) }
-        }
+        report = { [self] in exited($0) }
         child.input?.onDrain = { [self] in reportDrain() }
         child.output?.onBytes = { [self] in received($0) }
         child.error?.onBytes = { [self] in onStandardError?(Array($0)) }
@@ -120,6 +122,8 @@ package final class StreamProcess {
     package var processID: Int32 { child.pid }
     /// Whether the child has exited or was killed, so that only ``onExit`` is still to come.
     package var isEnding: Bool { isKilled || child.hasEnded }
+    /// See ``TreeStop/isStuck``.
+    package var isStuck: Bool { stopping.isStuck }
 
     // MARK: - Requests
 
@@ -166,7 +170,8 @@ package final class StreamProcess {
         isInputClosed = true
         isKilled = true
         child.kill(signal: SIGKILL, group: true)
-        if stopping != nil { _ = tree.kill() }
+        if stopping.isInGrace { _ = tree.kill() }
+        stopping.noteKill()
     }
 
     /// Stops the child and its processes, as ``TreeStop`` describes. No more answers arrive; ``onExit`` follows when all
@@ -175,7 +180,7 @@ package final class StreamProcess {
         guard !isKilled, !child.hasEnded else { return }
         isInputClosed = true
         isKilled = true
-        stopping = TreeStop(tree, wait: wait, loop: loop)
+        stopping.terminate(wait: wait)
         // A program that only notes the signal would otherwise wait for its next request until it is killed.
         child.input?.close()
     }
@@ -275,10 +280,26 @@ package final class StreamProcess {
         kill()
     }
 
+    private func exited(_ status: ChildProcess.ExitStatus) {
+        guard !isOver else { return }
+        ownStatus = status
+        if !stopping.isInGrace {
+            if tree.kill(), !isStuck { return ended(status) }
+            stopping.noteKill()
+        }
+        stopping.awaitRest { [self] in ended(status) }
+    }
+
+    private func stuck() {
+        onStandardError?(Array("coterie: \(TreeStop.stuckNotice)\n".utf8))
+        if let onStuck { onStuck() } else { ended(ownStatus ?? .signaled(SIGKILL)) }
+    }
+
     private func ended(_ status: ChildProcess.ExitStatus) {
+        isOver = true
+        stopping.close()
         let end: CheckedLine.End = isKilled ? CheckedLine.End(status: status) : run.end(after: status)
         let (status, hasReadAll): (ChildProcess.ExitStatus, Bool) = (end.status, self.hasReadAll)
-        _ = tree.kill()
         watchdog.close()
         child.output?.readRemaining { received($0) }
         if status == .exited(0), !isKilled, tagged?.lacksOnlyNewline ?? answers.lacksOnlyNewline {
@@ -296,6 +317,7 @@ package final class StreamProcess {
         onDrain = nil
         onExit = nil
         onOutput = nil
+        onStuck = nil
         let unanswered: [UInt64] = undelivered + (tagged?.abandon() ?? answers.abandon())
         report?(Exit(status: status, unanswered: unanswered, fault: fault, isOwn: end.isOwn, hasReadAll: hasReadAll))
     }

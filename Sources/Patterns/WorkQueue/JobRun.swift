@@ -32,6 +32,9 @@ final class JobRun {
     /// The timer for the next step of the current stage.
     private let timer: LoopTimer
     private var limitTimer: LoopTimer?
+    /// Runs from the first SIGKILL, so that an unkillable process does not keep its job for ever.
+    private var dyingTimer: LoopTimer?
+    private var isStuck: Bool = false
     private var launchedAt = MonotonicTime.zero
     private var failure: JobFailure?
     private var isLost = false
@@ -86,7 +89,9 @@ final class JobRun {
         stage = .running
         launchedAt = worker.loop.now
         do throws(CoterieError) {
-            process = try worker.launcher.launch(job) { [weak self] in self?.exited($0) }
+            process = try worker.launcher.launch(job) { [weak self] in
+                if self?.isStuck == false { self?.exited($0) }
+            }
         } catch {
             worker.watchdog?.set(nil, for: job.lease)
             return couldNotStart(JobFailure(exitCode: nil, reason: error.message), isCertain: true)
@@ -112,22 +117,34 @@ final class JobRun {
 
     private func killTree() {
         worker.watchdog?.set(nil, for: job.lease)
-        process?.signal(SIGKILL)
+        sendKill()
         if process?.tree.kill() == false {
             worker.report("worker: some processes of item \(job.id) could not be killed yet")
+        }
+    }
+
+    private func sendKill() {
+        process?.signal(SIGKILL)
+        guard dyingTimer == nil else { return }
+        dyingTimer = LoopTimer(loop: worker.loop)
+        dyingTimer?.start(after: .dyingTime) { [weak self] in
+            guard let self else { return }
+            isStuck = true
+            worker.report("worker: item \(job.id): \(TreeStop.stuckNotice)")
+            exited(JobExit(code: 128 + SIGKILL, standardError: Array("coterie: \(TreeStop.stuckNotice)\n".utf8)))
         }
     }
 
     /// Ends the command with SIGTERM, and with SIGKILL two seconds later.
     private func terminate() {
         process?.signal(SIGTERM)
-        timer.start(after: .seconds(2)) { [weak self] in self?.process?.signal(SIGKILL) }
+        timer.start(after: .seconds(2)) { [weak self] in self?.sendKill() }
     }
 
     /// Ends the command because the worker's grace period is over. A second call kills the command at once.
     func hasten() {
         guard stage == .running else { return }
-        if isEnded || isOverTime { return process?.signal(SIGKILL) ?? () }
+        if isEnded || isOverTime { return sendKill() }
         isEnded = true
         terminate()
     }
@@ -136,7 +153,7 @@ final class JobRun {
     func abandon() {
         worker.report("worker: the queue has not confirmed the outcome of item \(job.id); it may run again")
         isLost = true
-        if stage == .running { process?.signal(SIGKILL) } else { finish() }
+        if stage == .running { sendKill() } else { finish() }
     }
 
     private func exited(_ exit: JobExit) {
@@ -144,6 +161,7 @@ final class JobRun {
         worker.watchdog?.set(nil, for: job.lease)
         timer.stop()
         limitTimer?.stop()
+        dyingTimer?.close()
         if isLost { return finish() }
         func failure(_ reason: String, cause: Cause = .other) -> JobFailure {
             var failure = JobFailure(
@@ -248,7 +266,8 @@ final class JobRun {
         controller.close()
         timer.close()
         limitTimer?.close()
-        process?.discard()
+        // The stuck process may hold locks in its scratch directory. A later worker removes that.
+        if !isStuck { process?.discard() }
         process = nil
         worker.ended(self)
     }

@@ -49,7 +49,11 @@ package struct PodRow {
 
     /// Why the pod is not ready, or why it has failed; empty if neither applies.
     package var reason: String {
-        if status["phase"] == "Failed" || status["reason"] == "NodeNotReporting" { return status.string("message") }
+        if status["phase"] == "Failed"
+            || ["NodeNotReporting", PodStatus.unkillable].contains(status["reason"]?.stringValue)
+        {
+            return status.string("message")
+        }
         return status.list("waiting").compactMap(\.stringValue).joined(separator: "; ")
     }
 

@@ -22,6 +22,7 @@ extension Agent {
             if !pods.ssh.isOutdated { isolation.insert(.runsPlainJobs) }
             if pods.refusal != nil { isolation.insert(.onlyPlainJobs) }
         }
+        if pods.isTestingSandbox { isolation.insert(.untested) }
         if geteuid() != 0 { isolation.insert(.sharesAccount) }
         if options.sandbox == .none { isolation.insert(.unsandboxed) }
         if hostedDirectory != nil { isolation.insert(.hosted) }
@@ -36,7 +37,10 @@ extension Agent {
             tellHealth()
         }
         if pods.ssh.login != nil, core.isCurrent { pods.ssh.isOutdated = core.hasOutdatedLogin }
-        if isolation != core.isolation { input(.isolation(isolation)) }
+        guard isolation != core.isolation else { return }
+        // A node whose test has failed must not look sound in between.
+        tellHealth()
+        input(.isolation(isolation))
     }
 
     func ownerAccess(of pod: PodSpec) -> OwnerAccess {

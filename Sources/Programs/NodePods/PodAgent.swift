@@ -20,6 +20,7 @@ package final class PodAgent {
     package private(set) var refusal: CoterieError?
     package var ssh: SSHLoginWatch
     private var isProbed = false
+    package var isTestingSandbox: Bool { !isProbed && refusal == nil }
     /// Whether this node has the current state of the cluster, and not merely that from its disk.
     private var isCurrent: Bool = false
     package private(set) var hasTakenOver = false
@@ -37,6 +38,8 @@ package final class PodAgent {
     package let images: ImageController
     package let listeners: ServiceProxy
     private let jobs: JobDrains
+    /// The runs whose unkillable processes are in the log already.
+    private var unkillable: Set<RunKey> = []
 
     package var onReports: (([PodReport]) -> Void)?
     package var onConnection: ((String, ByteStream) -> Void)?
@@ -236,6 +239,7 @@ package final class PodAgent {
             runtime?.post(key: key.text, event)
         case .forget:
             startedAt[key] = nil
+            unkillable.remove(key)
             reporter.forget(key)
             runtime?.forget(key: key.text)
         }
@@ -318,6 +322,9 @@ package final class PodAgent {
             {
                 onStarted?(text, record, logs)
             }
+        }
+        if pod.status.reason == PodStatus.unkillable, unkillable.insert(key).inserted {
+            onLog?(.warning, "the pod \(key.name) cannot end: \(pod.status.message)")
         }
         input(.observed(key, pod))
     }

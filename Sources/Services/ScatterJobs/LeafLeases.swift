@@ -4,7 +4,8 @@
 // Such a leaf runs shards only under a lease. It renews the lease with a linearizable read of the job's `LeafLeases`,
 // and kills its command if the lease expires. The leader does not remove the leaf's pod before the lease has expired,
 // even if the node is down. The root does not give the leaf's shards to another leaf while that pod exists. If no other
-// node could run a leaf's shards, its lease never expires, and its pod stays.
+// node could run a leaf's shards, its lease never expires, and its pod stays. A process that SIGKILL does not end
+// outlasts any lease, so the root and the leader wait for the pod of such a leaf too.
 import Model
 import Scheduling
 import Wire
@@ -16,6 +17,10 @@ public struct LeafLeases: Equatable, Sendable {
         public var isRenewed: Bool
         /// Whether another node could run the leaf's shards.
         public var isMovable: Bool
+        public var isUnkillable: Bool = false
+
+        /// Whether nothing of the leaf can write once its lease has expired.
+        public var endsWithLease: Bool { isMovable && !isUnkillable }
 
         public init(node: String, isRenewed: Bool, isMovable: Bool) {
             self.node = node
@@ -55,6 +60,7 @@ public struct LeafLeases: Equatable, Sendable {
             guard let node = pod.node else { continue }
             leaves[pod.name] = Leaf(
                 node: name(node), isRenewed: pod.canBeSpared, isMovable: suitable.contains { $0 != node })
+            leaves[pod.name]?.isUnkillable = pod.isUnkillable
         }
         self.init(leaves: leaves, grace: grace)
     }
@@ -63,15 +69,18 @@ public struct LeafLeases: Equatable, Sendable {
     /// The lease's length, measured from the start of the read that renews it. The length is the grace period plus one
     /// renewal interval, because an outage may begin just before the next read.
     public var length: TimeSpan { grace + renewalInterval }
-    /// How long after its last renewal a leaf has certainly killed its command. This applies only to a movable leaf.
+    /// How long after its last renewal a leaf has certainly killed its command. See ``Leaf/endsWithLease``.
     public var timeout: TimeSpan { length + length / LeafLeases.margin.share + LeafLeases.margin.time }
 
     // MARK: - In the job's document
 
     public var member: JSONValue.Member {
         let members: [JSONValue.Member] = leaves.sorted { $0.key < $1.key }.map { pod, leaf in
-            .init(
-                pod, ["node": .string(leaf.node), "renewed": .bool(leaf.isRenewed), "movable": .bool(leaf.isMovable)])
+            var members: JSONMembers = .pairs([
+                "node": .string(leaf.node), "renewed": .bool(leaf.isRenewed), "movable": .bool(leaf.isMovable),
+            ])
+            members.flag("unkillable", leaf.isUnkillable)
+            return .init(pod, .object(members))
         }
         return .init("leases", .object(members))
     }
@@ -85,6 +94,7 @@ public struct LeafLeases: Equatable, Sendable {
             leaves[member.key] = Leaf(
                 node: member.value["node"]?.stringValue ?? "", isRenewed: member.value["renewed"] == true,
                 isMovable: member.value["movable"] == true)
+            leaves[member.key]?.isUnkillable = member.value["unkillable"] == true
         }
         self.init(leaves: leaves, grace: .milliseconds(document["graceMilliseconds"]?.intValue ?? 0))
     }

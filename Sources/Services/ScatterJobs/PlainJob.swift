@@ -13,7 +13,7 @@ extension ScatterJob {
     }
 
     /// The end of a new job if only their ``NodeIsolation`` keeps nodes from taking it, and no other node suits it, not even
-    /// one that is down. A job that has begun waits instead.
+    /// one that is down or is still testing its sandbox. A job that has begun waits instead.
     func refusal(byIsolationOf nodes: [ScatterNode]) -> JobEnd? {
         guard epoch == 0, let leaf = leafPod, !nodes.contains(where: { $0.view.selects(leaf) }) else { return nil }
         let names: [String] = nodes.compactMap { node in

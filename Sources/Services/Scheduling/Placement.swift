@@ -2,6 +2,7 @@
 // the pod: they match its node name, selector and affinity, have the data of its PersistentVolumeClaims, are alive and
 // not cordoned, and have enough free resources. The score then prefers nodes with few pods of the same owner, then
 // nodes with few pods, and chooses at random between equals. In a rollout, the owner's pods that will stay count first.
+// A scatter job's root does little work, so it is not among the pods of its owner: its node gets a leaf like any other.
 import Model
 
 /// The facts about a node that placement uses.
@@ -159,9 +160,9 @@ private struct PlacementRound {
         for (claim, _) in record.spec.volumeClaims { claimUsers[claim] = record.name }
         guard let i else { return }
         load[i] += 1
-        room.take(record.spec.requests, at: i)
+        room.take(record.heldResources, at: i)
         neighbours.add(record.spec, at: i)
-        guard let owner = record.owner else { return }
+        guard let owner = record.owner, !record.isJobRoot else { return }
         ofOwner[owner, default: [Int](repeating: 0, count: nodes.count)][i] += 1
         guard !transient.contains(record.uid) else { return }
         stayingOfOwner[owner, default: [Int](repeating: 0, count: nodes.count)][i] += 1
@@ -195,7 +196,7 @@ private struct PlacementRound {
         var bestScore = (Int.max, Int.max, Int.max, Int.max)
         let makesClaim: Bool = home == nil && !record.spec.volumeClaims.isEmpty
         // Keep a scatter job's root off worker nodes if possible, because the whole job stalls when its root is lost.
-        let isRoot: Bool = if case .gather = record.owner { record.name.hasSuffix("-root") } else { false }
+        let isRoot: Bool = record.isJobRoot
         var blockers: [Blocker: [String]] = [:]
         for (i, node) in nodes.enumerated() where home == nil || home?.node == i {
             var found: [Blocker] =
@@ -231,6 +232,7 @@ private struct PlacementRound {
         case selector(String, String)
         case gpus
         case isolation
+        case untested
         case dead
         case unhealthy(String)
         case cordoned
@@ -256,6 +258,7 @@ private struct PlacementRound {
         }
         if !node.hasGPUs(for: spec) { found.append(.gpus) }
         if !node.isolation.admits(spec) { found.append(.isolation) }
+        if node.isAlive, node.isolation.postpones(spec) { found.append(.untested) }
         if !node.isAlive { found.append(.dead) }
         if let ailment = node.ailment { found.append(.unhealthy(ailment)) }
         if node.isCordoned { found.append(.cordoned) }
@@ -285,6 +288,7 @@ private struct PlacementRound {
                 let amount: String = spec.requests.gpus == 1 ? "no" : "fewer than \(spec.requests.gpus)"
                 add("\(who) \(isOne ? "has" : "have") \(amount) \(kind)")
             case .isolation: add("\(who) \(NodeIsolation.refusal(of: spec, byOneNode: isOne))")
+            case .untested: add("\(who) \(isOne ? "is" : "are") starting, and still testing the sandbox")
             case .dead: add("\(who) \(isOne ? "is" : "are") not alive")
             case .unhealthy(let ailment): add("\(who) \(isOne ? "is" : "are") unhealthy: \(ailment)")
             case .cordoned: add("\(who) \(isOne ? "is" : "are") cordoned")
@@ -300,6 +304,10 @@ private struct PlacementRound {
         }
         return Array(reasons.prefix(SchedulingLimits.reasons))
     }
+}
+
+extension PodRecord {
+    fileprivate var isJobRoot: Bool { if case .gather = owner { name.hasSuffix("-root") } else { false } }
 }
 
 extension NodeView {

@@ -11,6 +11,8 @@ public struct PlacementQueue: Sendable {
         var nodes: [NodeView]
         /// The bound pods that hold resources or claims, or that matter for affinity.
         var rivals: [NodeID: [PodSpec]] = [:]
+        /// The uids of the bound pods that hold less than they have asked for.
+        var reduced: Set<UInt64> = []
 
         init(_ scheduling: SchedulingMachine, _ all: [NodeView]) {
             parked = scheduling.parkedMark
@@ -22,7 +24,9 @@ public struct PlacementQueue: Sendable {
                 scheduling.podIndex.parked.keys.flatMap { $0.affinity.together + $0.affinity.apart })
             let needsRoom: Bool = scheduling.podIndex.parked.keys.contains { $0.requests != ResourceAmounts() }
             for (node, names) in scheduling.podIndex.liveByNode {
-                let specs: [PodSpec] = scheduling.records(names).map(\.spec).filter { spec in
+                let pods: [PodRecord] = scheduling.records(names)
+                for pod in pods where pod.isUnkillable && pod.shouldStop { reduced.insert(pod.uid) }
+                let specs: [PodSpec] = pods.map(\.spec).filter { spec in
                     needsRoom && spec.requests != ResourceAmounts() || !spec.volumeClaims.isEmpty
                         || !spec.affinity.apart.isEmpty || terms.contains { $0.include(spec) }
                 }

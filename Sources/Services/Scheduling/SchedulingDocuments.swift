@@ -75,6 +75,7 @@ extension SchedulingMachine {
         for name in names {
             guard let pod = pod(named: name) else { continue }
             var reasons: [WaitReason] = pod.isUnbound ? pod.placementWaits : []
+            if let writer = pod.unkillableWriter { reasons.append(writer) }
             if pod.isRefused || ["ImagePullBackOff", "ErrImageNeverPull"].contains(pod.status.reason) {
                 reasons.append(WaitReason(pod.status.message))
             }

@@ -376,6 +376,35 @@ private final class Leaf {
         #expect(leaf.change { $0.programStopped() } == ["leaving", "exit(143)"])
     }
 
+    @Test func aLeafWithAnUnkillableProcessLeavesOnceItsResultsAreCommitted() {
+        let leaf = Leaf.busy()
+        #expect(leaf.end().contains("run 11"))
+        let task = leaf.running.removeFirst()
+        let effects = leaf.change {
+            $0.ran(task, .timedOut, bytes: 0, now: leaf.now)
+            $0.programStuck()
+        }
+        #expect(effects.contains("finished 11") && effects.contains("returned [12, 13, 14]"))
+        #expect(!effects.contains("ask") && leaf.running.isEmpty && !leaf.machine.isStopped)
+        #expect(leaf.receive(.release([AttemptID(10)])).suffix(2) == ["leaving", "exit(0)"])
+    }
+
+    @Test func inASharedDirectoryAnUnkillableProcessKeepsItsAttemptButNotItsSlot() {
+        let leaf = Leaf()
+        (leaf.job.spec.here, leaf.job.spec.sharesSlots) = ("/shared", true)
+        leaf.connect(epoch: 1)
+        leaf.slots(.connected)
+        leaf.change { $0.didSetUp(leaf.job) }
+        leaf.give(0)
+        let own = LeafLeases.Leaf(node: "n", isRenewed: true, isMovable: true)
+        leaf.change { $0.leasesRead(LeafLeases(leaves: ["p": own], grace: .seconds(60)), now: leaf.now) }
+        leaf.change { $0.epochRead(1) }
+        #expect(leaf.slots(.granted).contains("run 0"))
+        #expect(leaf.change { $0.programStuck() } == ["release"])
+        #expect(leaf.beat() == ["alive"])
+        #expect(leaf.end(.timedOut) == ["finished 0", "drop 0", "leaving", "exit(0)"])
+    }
+
     @Test func aStoppedAttemptIsNoSuccess() {
         let leaf = Leaf.busy()
         #expect(leaf.change { $0.stop(code: 143) }.last == "returned [11, 12, 13, 14]")

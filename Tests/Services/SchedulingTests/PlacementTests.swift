@@ -54,6 +54,39 @@ import Testing
         #expect(round() == ["b"] && machine.pod(named: "b")?.node != nil)
     }
 
+    @Test(arguments: [2, 3]) func aRootKeepsNoLeafFromItsNode(count: Int) {
+        let names = ["gather-j-root"] + (0..<count).map { "gather-j-leaf-\($0)" }
+        let pods = zip(names, 1...).map { pending($0, $1, owner: .gather("j")) }
+        for seed: UInt64 in 1...20 {
+            let placed = place(pods, (1...UInt64(count)).map { node($0) }, seed: seed)
+            #expect(Set(placed.bindings.dropFirst().map(\.node)).count == count)
+        }
+    }
+
+    @Test func aNodeThatStillTestsItsSandboxGetsNoPodThatNeedsOne() {
+        var starting = node(1)
+        starting.isolation = [.untested, .runsPlainJobs]
+        #expect(
+            place([pending("p")], [starting]).reasons["p"]?.last == "node n1 is starting, and still testing the sandbox"
+        )
+        #expect(place([pending("p")], [starting, node(2, pods: 9)]).bindings.map(\.node) == [Fixture.node(2)])
+        #expect(starting.selects(pending("p").spec), "pods that run there stay, and no job is refused")
+    }
+
+    @Test func aKilledProcessThatDoesNotEndKeepsItsMemoryButNoCPU() {
+        var only = node(1)
+        only.capacity = ResourceAmounts(memoryBytes: 1 << 30, cpuMilli: 1_000)
+        var stuck = pending("stuck") { $0.containers[0].resources = Resources(memoryBytes: 1 << 30, cpuMilli: 1_000) }
+        (stuck.node, stuck.deleting, stuck.status) = (only.id, true, PodStatus(phase: .running))
+        let pods = [
+            pending("cpu", 2) { $0.containers[0].resources.cpuMilli = 1_000 },
+            pending("memory", 3) { $0.containers[0].resources.memoryBytes = 1 << 20 },
+        ]
+        #expect(place(pods, [only], existing: [stuck]).bindings.isEmpty)
+        stuck.status.reason = PodStatus.unkillable
+        #expect(place(pods, [only], existing: [stuck]).bindings.map(\.name) == ["cpu"])
+    }
+
     @Test func podsGoWhereFewestAre() {
         let pods = (0..<6).map { pending("p\($0)", UInt64($0 + 1)) }
         let placed = place(pods, [node(1, pods: 3), node(2), node(3)])

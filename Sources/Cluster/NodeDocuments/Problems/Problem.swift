@@ -9,7 +9,7 @@ struct Problem: Sendable {
     enum Kind: String, CaseIterable, Sendable {
         case refusedLogin
         case nodeDown, nodeUnreachable, nodeUnhealthy, wrongClock, noNftables, lostClaim, lostData, fewCopies
-        case restartingWorker, badRollout
+        case restartingWorker, unkillable, badRollout
         case outOfMemory, crashLoop, failingRequests, failingProbe, cannotStart, podFailed, jobFailed, cannotShip
         case unsentLogs, cannotConvert, noMaster, cannotCampaign, notDelivering, losingInput, emptyService
         case outdatedImage
