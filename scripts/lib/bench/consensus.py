@@ -50,6 +50,7 @@ class Bench:
         self.shop, self.options = shop, options
         self.load = shop.compile_c(os.path.join(REPOSITORY, "Benchmarks/queueload.c"), "-Wall")
         self.serial = 0
+        self.systems = ("coterie",) if options.no_etcd else ("coterie", "etcd")
 
     @functools.cached_property
     def etcd_load(self):
@@ -111,6 +112,8 @@ class Bench:
             cluster.stop()
 
         def theirs(name, where, clients, connections):
+            if self.options.no_etcd:
+                return
             etcd = self.etcd()
             endpoints = etcd.leader() if where == "leader" else etcd.endpoints
             figures.take(f"etcd {where} {name}", self.etcd_run("put", endpoints, clients, connections))
@@ -141,6 +144,8 @@ class Bench:
                 figures.take(f"coterie {place} 128", self.queue_load("peek", addresses, 64, 2))
             figures.take("coterie any 128, 128 connections", self.queue_load("peek", cluster.addresses(), 128))
             cluster.stop()
+            if self.options.no_etcd:
+                continue
             etcd = self.etcd()
             for place, endpoints in (("any", etcd.endpoints), ("leader", etcd.leader()))[:1 if self.options.quick else 2]:
                 for clients in (1, 128):
@@ -261,7 +266,7 @@ class Bench:
     def overload(self):
         """Three busy loops of nice 0 for each core, beside one client that puts."""
         seconds, result = 60 * self.options.minutes, {}
-        for system in ("coterie", "etcd"):
+        for system in self.systems:
             cluster = self.coterie() if system == "coterie" else self.etcd()
             term = (lambda: cluster.nodes[0].client.json("status")["term"]) if system == "coterie" else cluster.term
             before = term()
@@ -282,7 +287,7 @@ class Bench:
 
     def memory(self):
         result = {}
-        for system in ("coterie", "etcd"):
+        for system in self.systems:
             cluster = self.coterie() if system == "coterie" else self.etcd()
             time.sleep(1 if self.options.quick else 2)
 
@@ -303,7 +308,7 @@ class Bench:
     def restart(self):
         result = {}
         for count in (100_000, 1_000_000) if self.options.million else (100_000,):
-            for system in ("coterie", "etcd"):
+            for system in self.systems:
                 cluster = self.coterie() if system == "coterie" else self.etcd()
                 if system == "coterie":
                     self.queue_load("put", cluster.addresses(), 128, count=count, size=64)
@@ -436,7 +441,7 @@ def main():
     parser.add_argument("--deadline", type=float, default=2000, metavar="MS",
                         help="after which a writer of kill, freeze and cut gives a command up and goes to another node (default 2000)")
     parser.add_argument("--million", action="store_true", help="also restart after a million writes")
-    parser.add_argument("--no-etcd", action="store_true", help="leave etcd out of the rows kill and freeze")
+    parser.add_argument("--no-etcd", action="store_true", help="leave etcd out, and with it the goals that compare with etcd")
     options = parse_with_previous(parser)
     for name, usual, quick in (("seconds", 3, 1), ("rounds", 2, 1), ("trials", 50, 5), ("minutes", 0.5, 0.05)):
         if getattr(options, name) is None:
