@@ -97,6 +97,10 @@ final class RequestEngine {
             || inFlight.values.contains(where: isLate)
     }
 
+    /// See ``ClusterClient/useForBulk()``.
+    var isBulk: Bool = false
+    private static let longDocumentBytes: Int = 32 << 10
+
     func throttle(isPaused: Bool) {
         guard case .open(let link, _) = state else { return }
         link.stream.stream.sharesTurns = true
@@ -267,6 +271,7 @@ final class RequestEngine {
     private func adopt(_ connection: OpenConnection) {
         let link = connection.link
         state = .open(link, connection.address)
+        if isBulk { link.stream.stream.sharesTurns = true }
         confirmations = Confirmations()
         link.onFrame = { [weak self] frame in self?.received(frame) }
         link.onClose = { [weak self, weak link] _ in
@@ -467,6 +472,14 @@ final class RequestEngine {
 
     private func succeeded(_ request: PendingRequest, _ bytes: [UInt8]) {
         switch request.kind {
+        case .query where isBulk && bytes.count >= RequestEngine.longDocumentBytes:
+            good()
+            loop.blocking {
+                try? JSONValue(parsing: bytes)
+            } then: { [weak self] document in
+                guard let self, request.isOpen else { return }
+                if let document { finish(request, .success(.document(document))) } else { malformed(request) }
+            }
         case .query, .admin:
             guard let document = try? JSONValue(parsing: bytes) else { return malformed(request) }
             good()

@@ -14,6 +14,10 @@ final class Watches {
     /// Maximum number of watches of all operators together, and of each pod or credential.
     static let limit = 10_000
     static let podLimit = 256
+    /// How many bytes of events one watch gets before the next has its turn, and all get in one turn of the loop. A new
+    /// watcher is sent all events that the node keeps, which must not hold up other requests.
+    private static let eventPortion: Int = 16 << 10
+    private static let eventsPerTurn: Int = 256 << 10
 
     private let loop: EventLoop
     /// A key that all other nodes accept.
@@ -24,6 +28,11 @@ final class Watches {
     private var owners: [RequestID: Authority] = [:]
     private var counts: [Authority: Int] = [:]
     private var byConnection: [UInt64: Set<RequestID>] = [:]
+
+    /// The watches of events that wait for their next portion, in order and as a set.
+    private var line: FIFO<RequestID> = FIFO()
+    private var inLine: Set<RequestID> = []
+    private let lineTimer: LoopTimer
 
     /// The documents that are being made, and whether they have changed since that began.
     private var making: [Reading: Bool] = [:]
@@ -72,11 +81,12 @@ final class Watches {
         self.loop = loop
         self.key = key
         events = EventLog(node: node)
+        lineTimer = LoopTimer(loop: loop)
     }
 
     func publish(_ event: NodeEvent, now: MonotonicTime) {
         events.append(event, now: now)
-        for case (let id, .events) in active { advance(id) }
+        for case (let id, .events) in active where !inLine.contains(id) { sendEvents(id) }
     }
 
     func changed(_ topics: Set<ChangeTopic>) {
@@ -114,21 +124,51 @@ final class Watches {
         for id in byConnection[connection] ?? [] { advance(id) }
     }
 
+    /// Sends one portion of events, and returns its size.
+    @discardableResult
+    private func sendEvents(_ id: RequestID) -> Int {
+        var bytes: Int = 0
+        while !isBehind(id), case .events(let sent, let last) = active[id], let viewer = owners[id] {
+            guard sent < last else {
+                end(id, nil)
+                break
+            }
+            guard bytes < Watches.eventPortion else {
+                queueForEvents(id)
+                break
+            }
+            guard let (index, document) = events.first(after: sent, mayRead: { showsStandardError($0, $1, viewer) })
+            else { break }
+            active[id] = .events(sent: index, last: last)
+            if sent > 0, index > sent + 1 {
+                respondMissed?(
+                    id, "events \(sent + 1) to \(index - 1) are missing: a node keeps its last \(EventLog.limit)")
+            }
+            respondItem?(id, document)
+            bytes += document.count
+        }
+        return bytes
+    }
+
+    private func queueForEvents(_ id: RequestID) {
+        if inLine.insert(id).inserted { line.append(id) }
+        if !lineTimer.isActive { lineTimer.start(after: .zero) { [weak self] in self?.serveLine() } }
+    }
+
+    private func serveLine() {
+        var bytes: Int = 0
+        while bytes < Watches.eventsPerTurn, let id = line.popFirst() {
+            inLine.remove(id)
+            bytes += sendEvents(id)
+        }
+        if let next = line.first { queueForEvents(next) }
+    }
+
     /// Sends what the client lacks, until it is behind. Sending may close its connection, and so end the watch.
     private func advance(_ id: RequestID) {
         while !isBehind(id), let watch = active[id] {
             switch watch {
-            case .events(let sent, let last):
-                guard sent < last else { return end(id, nil) }
-                guard let viewer = owners[id],
-                    let (index, document) = events.first(after: sent, mayRead: { showsStandardError($0, $1, viewer) })
-                else { return }
-                active[id] = .events(sent: index, last: last)
-                if sent > 0, index > sent + 1 {
-                    respondMissed?(
-                        id, "events \(sent + 1) to \(index - 1) are missing: a node keeps its last \(EventLog.limit)")
-                }
-                respondItem?(id, document)
+            case .events: return queueForEvents(id)
             case .document(_, _, let delivery):
                 let skipped: Int = delivery.unsent - 1
                 guard skipped >= 0 else { return }
@@ -261,6 +301,7 @@ final class Watches {
     }
 
     func stop() {
+        lineTimer.close()
         for id in active.keys { cancel(id) }
     }
 }

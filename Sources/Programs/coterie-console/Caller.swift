@@ -15,6 +15,15 @@ final class Caller {
 
     let loop: EventLoop
     let client: ClusterClient
+    /// The client for events and long answers. It has a connection of its own, so that no short request waits behind them.
+    private(set) lazy var bulkClient: ClusterClient = {
+        let made: ClusterClient = newClient()
+        made.useForBulk()
+        clients.append(made)
+        return made
+    }()
+    private let newClient: () -> ClusterClient
+    private var clients: [ClusterClient]
     /// The caller's token; empty for the console's own client.
     let token: String
     /// The caller's identity, as the field `owner` of a job's document has it; nil for the console's own client.
@@ -28,16 +37,18 @@ final class Caller {
     var channels: [String: DirectChannel] = [:]
     private var appenders: [(appender: ShardAppender, since: MonotonicTime)] = []
 
-    init(loop: EventLoop, client: ClusterClient, token: String = "", owner: String? = nil) {
+    init(loop: EventLoop, token: String = "", owner: String? = nil, newClient: @escaping () -> ClusterClient) {
         self.loop = loop
-        self.client = client
+        self.newClient = newClient
+        client = newClient()
+        clients = [client]
         self.token = token
         self.owner = owner
     }
 
     func close() {
         closeAppenders(olderThan: .distantFuture)
-        client.close()
+        for client in clients { client.close() }
     }
 
     /// Why the node does not accept the token at all; nil if it does, or does not answer.

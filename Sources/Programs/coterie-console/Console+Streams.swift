@@ -54,17 +54,19 @@ extension Console {
     /// connection. While the client is behind there is no watch, because that shares its connection with other clients.
     func events(_ exchange: WebExchange, after: UInt64) {
         var watch: WatchHandle?
-        watch = caller.client.startWatch(
+        watch = caller.bulkClient.startUnparsedWatch(
             .events(after: after, follows: true),
             onItem: { [self] event in
-                let index = UInt64(clamping: event["index"]?.intValue ?? 0)
-                let kind: String = event["kind"]?.stringValue ?? "event"
-                exchange.send(Array("id: \(index)\nevent: \(kind)\ndata: \(event.text())\n\n".utf8))
-                guard exchange.isFull else { return }
+                guard let head = Console.head(ofEvent: event) else { return false }
+                let index = UInt64(clamping: head["index"]?.intValue ?? 0)
+                let kind: String = head["kind"]?.stringValue ?? "event"
+                exchange.send(Array("id: \(index)\nevent: \(kind)\ndata: ".utf8) + event + [10, 10])
+                guard exchange.isFull else { return true }
                 watch.take()?.cancel()
                 caller.loop.spawn { [self] in
                     if (try? await exchange.write([])) != nil { events(exchange, after: index) }
                 }
+                return true
             },
             onEnd: { error in
                 watch = nil
@@ -74,6 +76,14 @@ extension Console {
         watch?.onMissed { exchange.send(event: "missed", $0) }
         exchange.onLost = { watch.take()?.cancel() }
         exchange.beginStream(type: "text/event-stream")
+    }
+
+    private static let subjectKey: [UInt8] = Array(#","subject":"#.utf8)
+
+    /// The members of an event before its subject, which is most of it and is passed on unparsed.
+    private static func head(ofEvent event: [UInt8]) -> JSONValue? {
+        let end: Int? = event.indices.first { event[$0] == subjectKey[0] && event[$0...].starts(with: subjectKey) }
+        return try? JSONValue(parsing: end.map { event[..<$0] + [UInt8(ascii: "}")] } ?? event)
     }
 }
 

@@ -23,10 +23,28 @@ final class Console {
     }
 
     func document(_ exchange: WebExchange, _ query: Query, amend: @escaping (JSONValue) -> JSONValue = { $0 }) {
+        guard !query.mayBeLong else { return longDocument(exchange, query) { $0 } }
         client.query(query) { result in
             switch result {
             case .success(let document): exchange.answer(.json(amend(document)))
             case .failure(let error): self.fail(exchange, error)
+            }
+        }
+    }
+
+    /// Fetches, converts and encodes a document without holding up the loop, or the connection of other requests.
+    private func longDocument(
+        _ exchange: WebExchange, _ query: Query, convert: @escaping @Sendable (JSONValue) -> JSONValue
+    ) {
+        caller.bulkClient.query(query) { [self] result in
+            switch result {
+            case .success(let document):
+                caller.loop.blocking {
+                    HTTPResponse.json(convert(document))
+                } then: {
+                    exchange.answer($0)
+                }
+            case .failure(let error): fail(exchange, error)
             }
         }
     }
@@ -62,11 +80,13 @@ final class Console {
         }
     }
 
-    /// Answers the readiness check: ready if the agent answers, knows a leader, and is not fenced (excluded from its
+    /// Answers the readiness check: ready if the agent answers, knows a leader, replays no log, and is not fenced (excluded from its
     /// cluster because its Raft log differs).
     func ready(_ exchange: WebExchange) {
         client.query(.status, deadline: .seconds(1)) { result in
             switch result {
+            case .success(let status) where status["replaying"] == true:
+                exchange.answer(.text("replaying the log\n", status: 503))
             case .success(let status) where status["leader"]?.isNull == false:
                 exchange.answer(.text("ok\n"))
             case .success(let status) where status["fenced"]?.isNull == false:
@@ -121,49 +141,51 @@ final class Console {
     /// Answers with a job's shard attempts, as `{"next","missed","columns":[…],"attempts":[[…]]}`. The lines come from
     /// a pod, so any line that is not a JSON array is left out.
     func attempts(_ exchange: WebExchange, _ gather: String, after: UInt64) {
-        client.query(.attempts(gather: gather, after: Int(clamping: after), isLocal: false)) { result in
-            switch result {
-            case .success(let record):
-                let lines = (record["lines"]?.stringValue ?? "").split(separator: "\n")
-                let attempts = lines.compactMap { line in
-                    (try? JSONValue(parsing: String(line))).flatMap { $0.arrayValue == nil ? nil : $0 }
-                }
-                exchange.answer(
-                    .json([
-                        "next": record["next"] ?? 0, "missed": record["missed"] ?? 0,
-                        "columns": [
-                            "attempt", "shard", "number", "copy", "node", "pod", "began", "ended", "outcome", "bytesIn",
-                            "bytesOut", "error", "stderr",
-                        ], "attempts": .array(attempts),
-                    ]))
-            case .failure(let error): self.fail(exchange, error)
+        longDocument(exchange, .attempts(gather: gather, after: Int(clamping: after), isLocal: false)) { record in
+            let lines = (record["lines"]?.stringValue ?? "").split(separator: "\n")
+            let attempts = lines.compactMap { line in
+                (try? JSONValue(parsing: String(line))).flatMap { $0.arrayValue == nil ? nil : $0 }
             }
+            return [
+                "next": record["next"] ?? 0, "missed": record["missed"] ?? 0,
+                "columns": [
+                    "attempt", "shard", "number", "copy", "node", "pod", "began", "ended", "outcome", "bytesIn",
+                    "bytesOut", "error", "stderr",
+                ], "attempts": .array(attempts),
+            ]
         }
     }
 
     /// Answers with the agent's record of queue reservations, with its ages converted to milliseconds since 1970.
     func reservations(_ exchange: WebExchange, after: UInt64) {
-        client.query(.reservations(after: after)) { result in
-            switch result {
-            case .success(let record):
-                var clock = timespec()
-                clock_gettime(CLOCK_REALTIME, &clock)
-                let now = Double(clock.tv_sec) * 1_000 + Double(clock.tv_nsec / 1_000) / 1_000
-                let times = (record["columns"]?.arrayValue ?? []).map { ["began", "ended"].contains($0.stringValue) }
-                let rows = (record["reservations"]?.arrayValue ?? []).map { row -> JSONValue in
-                    .array(
-                        zip(row.arrayValue ?? [], times).map { value, isTime in
-                            guard isTime, let ago = value.doubleValue else { return value }
-                            return .double(((now - ago) * 10).rounded() / 10)
-                        })
-                }
-                exchange.answer(
-                    .json([
-                        "next": record["next"] ?? 0, "missed": record["missed"] ?? 0,
-                        "columns": record["columns"] ?? [], "reservations": .array(rows),
-                    ]))
-            case .failure(let error): self.fail(exchange, error)
+        longDocument(exchange, .reservations(after: after)) { record in
+            var clock = timespec()
+            clock_gettime(CLOCK_REALTIME, &clock)
+            let now = Double(clock.tv_sec) * 1_000 + Double(clock.tv_nsec / 1_000) / 1_000
+            let times = (record["columns"]?.arrayValue ?? []).map { ["began", "ended"].contains($0.stringValue) }
+            let rows = (record["reservations"]?.arrayValue ?? []).map { row -> JSONValue in
+                .array(
+                    zip(row.arrayValue ?? [], times).map { value, isTime in
+                        guard isTime, let ago = value.doubleValue else { return value }
+                        return .double(((now - ago) * 10).rounded() / 10)
+                    })
             }
+            return [
+                "next": record["next"] ?? 0, "missed": record["missed"] ?? 0,
+                "columns": record["columns"] ?? [], "reservations": .array(rows),
+            ]
+        }
+    }
+}
+
+extension Query {
+    /// Whether the answer grows with the users' objects or their logs.
+    fileprivate var mayBeLong: Bool {
+        switch self {
+        case .pods, .workloads, .services, .configs, .volumeClaims, .gathers, .selectedGathers, .queues, .queueJobs,
+            .elections, .usage, .storedLogs:
+            true
+        default: false
         }
     }
 }

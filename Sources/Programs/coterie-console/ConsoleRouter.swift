@@ -37,10 +37,11 @@ final class ConsoleRouter {
         requests = SharedLimit(capacity: overload.connectionLimit)
         self.options = options
         let key = try options.keyFile.map { path throws(CoterieError) in try KeyFile.readAccess(path) }
-        let client = ClusterClient(
-            loop: loop, endpoints: options.addresses, key: key, origin: "--address", timeout: .seconds(5),
-            givesUpOnNobody: false)
-        own = Caller(loop: loop, client: client)
+        own = Caller(loop: loop) {
+            ClusterClient(
+                loop: loop, endpoints: options.addresses, key: key, origin: "--address", timeout: .seconds(5),
+                givesUpOnNobody: false)
+        }
         timer = LoopTimer(loop: loop)
         timer.start(every: Caller.appenderLife) { [unowned self] in
             for caller in callers.values { caller.closeAppenders(olderThan: loop.now - Caller.appenderLife) }
@@ -203,11 +204,13 @@ final class ConsoleRouter {
         guard let node = options.node else {
             throw CoterieError(.notAllowed, "this console takes no tokens", hint: "start it with --node")
         }
-        let client = ClusterClient(loop: loop, endpoints: [node], key: key, origin: "--node", timeout: .seconds(10))
-        client.hasDirectRoutes = true
         let owner = (key as? CredentialKey).map { "credential \($0.id)" } ?? ""
-        let caller = Caller(loop: loop, client: client, token: token, owner: owner)
-        do { _ = try await client.query(.status) } catch {
+        let caller = Caller(loop: loop, token: token, owner: owner) { [loop] in
+            let client = ClusterClient(loop: loop, endpoints: [node], key: key, origin: "--node", timeout: .seconds(10))
+            client.hasDirectRoutes = true
+            return client
+        }
+        do { _ = try await caller.client.query(.status) } catch {
             caller.readRefusal = error
             if let failure = error.code == .notAllowed ? await caller.tokenRefusal() : error {
                 caller.close()
