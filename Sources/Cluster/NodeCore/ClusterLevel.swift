@@ -195,7 +195,7 @@ extension NodeCore {
     /// Stops this node, because the log continues with entries that this release does not understand.
     mutating func stopApplying(_ why: String) {
         levels.isBeyond = true
-        backlog = []
+        backlog = Backlog()
         // As after a failure of the disk, this node must not lead, because its state no longer advances.
         raftInput(.storageFailed)
         fence(

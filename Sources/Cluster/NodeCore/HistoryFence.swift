@@ -116,7 +116,7 @@ extension NodeCore {
         // Drop the pending effects, because answers of this turn may already be wrong. The affected clients lose their
         // connections, and ask again.
         effects = effects.filter { if case .log = $0 { true } else { false } }
-        backlog = []
+        backlog = Backlog()
         history.fence = fence
         effects += [.persistFence(fence), .assignments([]), .changed([.members, .leader])]
         withdraw()

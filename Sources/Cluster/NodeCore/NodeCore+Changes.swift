@@ -18,9 +18,20 @@ struct ChangeNotes: Sendable {
     var jobsToldAt: MonotonicTime?
     /// The pod assignments that were last published. Nil before the first publication, so that even an empty list is
     /// published: pods of an earlier process may still run, and the driver must learn that they are no longer assigned.
-    fileprivate var assignments: [PodRecord]?
+    fileprivate(set) var assignments: [PodRecord]?
     /// The last published state of each pod, so that an event says what changed and no event is repeated.
     fileprivate var toldPods: [String: PodNews] = [:]
+
+    /// The jobs and pods that a replay or a snapshot has changed, and whose events are still to come; jobs oldest first.
+    fileprivate var replayedJobs: [String] = []
+    fileprivate var replayedPods: Set<String> = []
+
+    /// How many ended jobs get an event after a replay, and how many jobs and pods get theirs in one turn.
+    fileprivate static let announcedJobs: Int = 200
+    fileprivate static let jobsPerTurn: Int = 100
+    fileprivate static let podsPerTurn: Int = 1_000
+
+    var hasReplayed: Bool { !replayedJobs.isEmpty || !replayedPods.isEmpty }
 
     fileprivate struct PodNews: Hashable, Sendable {
         var phase = "Gone"
@@ -74,7 +85,48 @@ extension NodeCore {
         effects.append(.event(NodeEvent(kind: kind, subject: subject)))
     }
 
+    /// Takes the state's changes of jobs and pods, to publish them later and bit by bit. Those that have come and gone in
+    /// the meantime are left out, because a long log has far more of them than a node keeps events.
+    mutating func deferChanges() {
+        let jobs: [String] = state.scatter.takeChanged().map(\.id)
+        if !jobs.isEmpty {
+            let again: Set<String> = Set(jobs)
+            let all: [String] = changes.replayedJobs.filter { !again.contains($0) } + jobs
+            changes.replayedJobs =
+                all.dropLast(ChangeNotes.announcedJobs).filter(state.scatter.running.contains)
+                + all.suffix(ChangeNotes.announcedJobs)
+        }
+        for name in state.scheduling.takeChanged() {
+            if state.scheduling.pod(named: name) != nil || changes.toldPods[name] != nil {
+                changes.replayedPods.insert(name)
+            } else {
+                changes.replayedPods.remove(name)
+            }
+        }
+    }
+
+    private mutating func publishDeferredChanges() {
+        let jobs: ArraySlice<String> = changes.replayedJobs.prefix(ChangeNotes.jobsPerTurn)
+        changes.replayedJobs.removeFirst(jobs.count)
+        changes.untoldJobs.formUnion(jobs)
+        changes.jobsToldAt = nil
+        for name in changes.replayedPods.sorted().prefix(ChangeNotes.podsPerTurn) {
+            changes.replayedPods.remove(name)
+            podEvent(name)
+        }
+        changes.topics.formUnion([.scatterRecords, .pods])
+        changes.pods = true
+    }
+
     mutating func publishChanges() {
+        guard !isReplaying else {
+            deferChanges()
+            let ofNodes: Set<ChangeTopic> = changes.topics.intersection([.members, .leader])
+            changes.topics.subtract(ofNodes)
+            if !ofNodes.isEmpty { effects.append(.changed(ofNodes)) }
+            return
+        }
+        if changes.hasReplayed { publishDeferredChanges() }
         for node in state.scheduling.takeForgotten() { membership.handle(.forget(node), now: now) }
         let pods = state.scheduling.takeChanged()
         let haveWorkloadsChanged = state.scheduling.takeWorkloadsChanged()
@@ -126,7 +178,7 @@ extension NodeCore {
     var hasCaughtUp: Bool { followsLeaderClosely && !isBelowFloor }
 
     var followsLeaderClosely: Bool {
-        guard let raft, raft.leader != nil, let since = leaderSince else { return false }
+        guard let raft, raft.leader != nil, let since = leaderSince, !isReplaying else { return false }
         return state.appliedIndex >= raft.commitIndex && now - since >= .milliseconds(200)
     }
 

@@ -26,7 +26,7 @@ extension NodeCore {
 
     /// Call after an entry or a snapshot of `term` has been applied.
     mutating func followRealTime(term: UInt64) {
-        realClock.applied(state.queues, isLeader: raft?.isLeader ?? false, now: now)
+        realClock.applied(state.queues, isLeader: raft?.isLeader ?? false, isReplaying: isReplaying, now: now)
         guard let leader = raft?.leader, leader != options.id,
             realClock.asksLeader(state.queues, term: term, now: now)
         else { return }

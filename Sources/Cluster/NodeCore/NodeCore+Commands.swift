@@ -123,6 +123,8 @@ extension NodeCore {
     mutating func routeCommands() {
         if held.hasReady { settleHeldRequests() }
         sendPodReports()
+        // A new leader would judge commands by an old state, and stamp them with an old time.
+        guard backlog.isEmpty || raft?.isLeader != true || isCurrentLeader else { return }
         let around = surroundings
         router.route(state, around)
         performRouted()
@@ -140,9 +142,7 @@ extension NodeCore {
 
     /// Whether this leader has applied all entries of earlier leaders. Only then does it know the last time stamps in
     /// the log, from which its own time stamps must continue.
-    var isCurrentLeader: Bool {
-        raft?.isReady ?? false && (logClock.isRunning || state.appliedIndex >= raft?.commitIndex ?? 0)
-    }
+    var isCurrentLeader: Bool { raft?.isReady == true && appliedTerm == raft?.term }
 
     /// Whether this leader can stamp an entry. After a restart of the whole cluster, it needs the voters' wall clocks.
     var knowsRealTime: Bool { !realClock.reliesOnWall(state.queues) || isCurrentLeader && !clocks.isUndecided }

@@ -29,13 +29,9 @@ extension NodeCore {
                     metrics.committed(through: last.index, now: now)
                     if traces.isOn { traceCommitted(through: last.index) }
                 }
-                if isPostponing {
-                    if !levels.isBeyond { backlog += entries }
-                    continue
-                }
+                if !levels.isBeyond { backlog.append(entries) }
+                if isPostponing { continue }
                 applyBacklog()
-                for entry in entries { apply(entry) }
-                serveReads()
                 again = true
             case .readReady(let contexts, let index): readsReady(contexts, index: index)
             case .readFailed(let contexts): readsFailed(contexts)
@@ -61,6 +57,7 @@ extension NodeCore {
             case .storeSnapshotChunk(let chunk): effects.append(.storeSnapshotChunk(chunk))
             case .restoreSnapshot(let metadata):
                 applyBacklog()
+                backlog.removeAll()
                 restore(metadata)
                 serveReads()
             case .recovered(let through):
@@ -103,16 +100,16 @@ extension NodeCore {
 
     // MARK: - Applying entries
 
+    /// Applies as many entries as fit into the present slice.
     mutating func applyBacklog() {
         guard !backlog.isEmpty else { return }
-        let entries = backlog
-        backlog = []
-        for entry in entries { apply(entry) }
+        while let entry = backlog.next(sliceWork: options.sliceWork) { apply(entry) }
         serveReads()
     }
 
     private mutating func apply(_ entry: LogEntry) {
         guard !levels.isBeyond else { return }
+        appliedTerm = entry.term
         guard entry.kind == .command else {
             state.begin(entry)
             if entry.kind == .noop { termLeaders.note(entry) }
@@ -121,6 +118,7 @@ extension NodeCore {
         guard let payload = readable(entry) else { return }
         state.begin(entry)
         snapshots.appliedBytes += entry.payload.count
+        backlog.spend(payload.work + state.expiryWork(at: payload.milliseconds))
         changes.note(payload)
         announceEvictions(in: payload)
         appliedAt = now

@@ -25,6 +25,9 @@ extension NodeCore {
     /// The pods bound to this node, as far as it has applied the log.
     public var ownPods: [PodRecord] { history.fence == nil ? state.scheduling.pods(on: options.id) : [] }
 
+    /// The pods that this node should run. A replay leaves them as they were last published; nil if they never were.
+    public var podsToRun: [PodRecord]? { isReplaying ? changes.assignments : ownPods }
+
     /// Whether a pod has won its leader election, as far as this node has applied the log.
     public func leads(_ pod: PodSpec) -> Bool { pod.leads(state.leases.podThatHolds) }
 
@@ -78,7 +81,7 @@ extension NodeCore {
     public func credential(_ id: CredentialID) -> Credential? { state.credentials[id] }
 
     /// Why the credential gives no access at this time; nil if it is valid. `isKnown` is false if the credential is
-    /// unknown here, which may only mean that this node lags behind the log.
+    /// unknown here, or its renewal may still be replayed.
     public func refusal(of credential: CredentialID, seconds: UInt64) -> (error: CoterieError, isKnown: Bool)? {
         guard let record = state.credentials[credential] else {
             return (AccessTable.invalidCredential, false)
@@ -90,7 +93,7 @@ extension NodeCore {
             .notAllowed, "the credential \(credential)\(name) expired at \(end)",
             hint: record.claims.isEmpty
                 ? "ask for a new token" : "an admin renews it with: coterie credential renew \(credential)")
-        return (error, true)
+        return (error, !isReplaying)
     }
 
     /// The error if a client's key for this credential was derived from `issuer`, but the credential was created with

@@ -9,7 +9,7 @@ extension NodeCore {
     /// Call this before the entry is applied, because a pod that moves keeps no status.
     mutating func announceEvictions(in payload: LogPayload) {
         // An agent that starts replays its log, and would give old evictions the present time.
-        guard raft?.leader != nil else { return }
+        guard raft?.leader != nil, !isReplaying else { return }
         var announced: Set<UInt64> = []
         for position in payload.commands.indices {
             guard case .scheduling(.report(let reports)) = payload.commands[position].command else { continue }

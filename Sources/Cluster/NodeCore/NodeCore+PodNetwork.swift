@@ -9,7 +9,7 @@ extension NodeCore {
 
     /// Proposes the cluster's range of pod addresses if necessary.
     mutating func tendPodNetwork() {
-        guard let wanted = options.podNetwork, raft?.isReady ?? false else { return }
+        guard let wanted = options.podNetwork, isCurrentLeader else { return }
         if podNetwork == nil || wanted.isChosen && podNetwork != wanted.range {
             submit(.scheduling(.setPodNetwork(wanted.range)))
         }

@@ -1,6 +1,7 @@
 // When this node makes a snapshot of its state, and how it takes over one from the leader.
 import Consensus
 import Model
+import Wire
 
 /// The state with which a node decides when to make a snapshot, and tracks snapshots in progress.
 struct SnapshotWork: Sendable {
@@ -24,6 +25,16 @@ struct SnapshotWork: Sendable {
     }
 }
 
+/// The state in a snapshot from the leader. Decoding takes time in proportion to its size, so a driver does it on another
+/// thread than the core's.
+public struct ReceivedState: Sendable {
+    fileprivate let state: Result<ReplicatedState, WireError>
+
+    public init(decoding bytes: [UInt8], highestLevel: Int) {
+        state = Result { () throws(WireError) in try ReplicatedState(decoding: bytes, highestLevel: highestLevel) }
+    }
+}
+
 extension NodeCore {
     mutating func snapshotStored(_ metadata: SnapshotMetadata) {
         snapshots.isMaking = false
@@ -32,10 +43,9 @@ extension NodeCore {
         snapshots.isShrinking = false
     }
 
-    mutating func installed(_ metadata: SnapshotMetadata, _ bytes: [UInt8]) {
+    mutating func installed(_ metadata: SnapshotMetadata, _ received: ReceivedState) {
         do {
-            let decoded = try ReplicatedState(decoding: bytes, highestLevel: options.highestLevel)
-            snapshots.installed = (metadata, decoded)
+            snapshots.installed = (metadata, try received.state.get())
             raftInput(.snapshotInstalled(metadata))
         } catch {
             // The snapshot's checksums are correct, so it is not damaged: this release does not understand its content.
@@ -56,6 +66,7 @@ extension NodeCore {
         followRealTime(term: metadata.term)
         // Forget the recorded term leaders, because they come from entries that the restored state replaces.
         termLeaders = TermLeaders()
+        deferChanges()
         changes.topics.formUnion(ChangeTopic.allCases)
         changes.pods = true
     }
@@ -97,5 +108,12 @@ extension NodeCore {
         snapshots.appliedBytes = 0
         snapshots.stateBytes = state.queues.memoryBytes
         effects.append(.makeSnapshot(metadata, StateImage(state)))
+    }
+}
+
+extension NodeInput {
+    /// For the simulator, which has no other thread to decode on.
+    package static func snapshotInstalled(_ metadata: SnapshotMetadata, state bytes: [UInt8]) -> NodeInput {
+        .snapshotInstalled(metadata, state: ReceivedState(decoding: bytes, highestLevel: FeatureLevel.highest))
     }
 }

@@ -14,16 +14,17 @@ extension NodeCore {
             limits[pod.name] = isLate ? .zero : options.silentNodeGrace
         }
         let isReached: Bool = leaderSince != nil && !state.scheduling.has(.unreached, options.id)
-        return SilenceRules(limits: limits, isHealthy: isReached && ownAilment == nil)
+        return SilenceRules(limits: limits, isHealthy: isReached && ownAilment == nil && !isReplaying)
     }
 
     mutating func watchJobs() {
+        guard !isReplaying else { return }
         let logTime: UInt64? = leaderSince == nil ? nil : presentLogTime
         let ends: [ScatterJobCommand] = jobWatch.review(
             state.scatter, state.scheduling,
             isPresent: { [membership] in membership.member($0)?.state.isPresent == true },
             logTime: logTime, now: now)
-        guard raft?.isReady == true else { return }
+        guard isCurrentLeader else { return }
         for command in ends { submit(.scatter(command)) }
     }
 }

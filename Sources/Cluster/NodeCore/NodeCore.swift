@@ -72,8 +72,9 @@ public struct NodeCore: Sendable {
     var leaderLost: MonotonicTime?
     /// The source of the leader's last heartbeat datagram, which tells the leader's process from a copy of it.
     var heartbeatSource: (address: SocketAddress, term: UInt64)?
-    /// Committed entries that are not applied yet, oldest first.
-    var backlog: [LogEntry] = []
+    var backlog: Backlog = Backlog()
+    /// The term of the last entry that this process has applied.
+    var appliedTerm: UInt64 = 0
     /// When the last entry with commands was applied.
     var appliedAt = MonotonicTime.zero
     /// While true, committed entries go to `backlog` instead of being applied.
@@ -161,6 +162,7 @@ public struct NodeCore: Sendable {
         guard history.fence == nil else { return handleFenced(input) }
         switch input {
         case .timer:
+            backlog.timerFired()
             membership.handle(.timer, now: now)
             noteRoundTrip()
             raftInput(.timer)
@@ -220,7 +222,7 @@ public struct NodeCore: Sendable {
         case .snapshotFailed: snapshots.failed(now: now)
         case .snapshotChunkStored(let snapshot, let next):
             raftInput(.snapshotChunkStored(snapshot: snapshot, nextOffset: next))
-        case .snapshotInstalled(let metadata, let bytes): installed(metadata, bytes)
+        case .snapshotInstalled(let metadata, let received): installed(metadata, received)
         case .snapshotRejected(let snapshot): raftInput(.snapshotRejected(snapshot: snapshot))
         case .snapshotSendFailed(let to): raftInput(.snapshotSendFailed(to: to))
         case .request(let id, let request, let authority): receive(request, id, authority)
@@ -309,8 +311,8 @@ public struct NodeCore: Sendable {
     /// Whether committed entries wait to be applied by ``takeEffects()``.
     public var hasBacklog: Bool { !backlog.isEmpty }
 
-    /// Returns all effects since the last call. First applies committed entries and writes the gathered commands to the
-    /// log.
+    /// Returns all effects since the last call. First applies a slice of the committed entries, and writes the gathered
+    /// commands to the log.
     public mutating func takeEffects() -> [NodeEffect] {
         guard history.fence == nil else {
             nextDeadline = .distantFuture
@@ -329,6 +331,7 @@ public struct NodeCore: Sendable {
             routeCommands()
             guard drainRaft() else { break }
         }
+        endSlice()
         drainMembership()
         updateGossipMeta()
         drainMembership()
@@ -341,7 +344,7 @@ public struct NodeCore: Sendable {
         advanceShutdown()
         publishChanges()
         nextDeadline = reckonDeadline()
-        precondition(backlog.isEmpty && router.effects.isEmpty, "a turn leaves nothing undone")
+        precondition(router.effects.isEmpty, "a turn leaves no effect of the router undone")
         precondition(raft?.isLeader ?? false || router.leading.isEmpty, "only a leader holds commands for the log")
         defer { effects.removeAll(keepingCapacity: true) }
         return effects
@@ -356,8 +359,8 @@ public struct NodeCore: Sendable {
         deadline = min(deadline, bootstrap?.nextDeadline ?? .distantFuture)
         deadline = min(deadline, router.nextDeadline, reconciler.nextRun)
         deadline = min(deadline, nextProposal, nextFreeing, podReports.nextDeadline)
-        if held.hasReady { deadline = now }
-        if raft?.isReady ?? false, !isBelowFloor, let due = logClock.nextTick(state, now: now) {
+        if held.hasReady || hasBacklog || changes.hasReplayed && !isReplaying { deadline = now }
+        if isCurrentLeader, !isBelowFloor, let due = logClock.nextTick(state, now: now) {
             deadline = min(deadline, due)
         }
         if changes.pods, let since = leaderSince {

@@ -75,8 +75,8 @@ public enum NodeInput: Sendable {
     /// The node's own snapshot could not be stored, for example because the disk is full. The node tries again later.
     case snapshotFailed
     case snapshotChunkStored(snapshot: LogPosition, nextOffset: UInt64)
-    /// A snapshot from the leader is stored; `state` is its data.
-    case snapshotInstalled(SnapshotMetadata, state: [UInt8])
+    /// A snapshot from the leader is stored.
+    case snapshotInstalled(SnapshotMetadata, state: ReceivedState)
     case snapshotRejected(snapshot: LogPosition)
     case snapshotSendFailed(to: NodeID)
 

@@ -56,6 +56,8 @@ public struct NodeOptions: Sendable {
     /// Make a snapshot after this many applied entries, or after this many bytes of them.
     public var snapshotEntries = 50_000
     public var snapshotBytes = 64 << 20
+    /// How much work the committed entries may cause in one turn, in the units of ``Backlog``.
+    public var sliceWork: Int = 8_192
     /// While an entry is uncommitted, the leader waits this long before it writes the next one, so that commands
     /// gather.
     public var entryPause = TimeSpan.milliseconds(2)

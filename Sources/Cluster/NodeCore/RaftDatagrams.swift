@@ -203,6 +203,7 @@ extension NodeCore {
         }
         if settlesDispute(envelope.message, from: from) { return }
         if raft == nil { joinThroughRaft() }
+        if isBacklogFull, case .append(let append) = envelope.message, !append.entries.isEmpty { return }
         raftInput(.message(from: from, envelope.message))
     }
 }

@@ -65,7 +65,7 @@ struct RealClock: Sendable {
     }
 
     /// Updates the clock after an entry or a snapshot has been applied to the queues.
-    mutating func applied(_ queues: QueueMachine, isLeader: Bool, now: MonotonicTime) {
+    mutating func applied(_ queues: QueueMachine, isLeader: Bool, isReplaying: Bool = false, now: MonotonicTime) {
         let time = queues.realTime
         // Allow for clock drift, so that a follower adopts the time of a leader whose clock is slightly slower.
         let allowance = isLeader ? 0 : (known?.elapsed(now) ?? 0) / RealClock.drift
@@ -76,6 +76,8 @@ struct RealClock: Sendable {
         if followsLeader || known.map({ time + allowance > $0.value(now) }) ?? true {
             known = Reading(milliseconds: time, at: now)
         }
+        // The slices of a replay may keep the pace of the clock by chance.
+        guard !isReplaying else { return mark = nil }
         guard !isExact, mark.map({ $0.elapsed(now) >= 1_000 }) ?? true else { return }
         // The reading is exact if entries arrive at the pace of this node's clock. Replayed entries arrive faster than
         // they were written.

@@ -528,7 +528,7 @@ extension NodeCore {
     /// Runs the reconciler in a function of its own, so that its view is released before the effects are carried out.
     /// The view shares storage with Raft and the state, so changing them while it exists would copy the whole log.
     private mutating func housekeeping() -> [Reconciler.Effect] {
-        guard let raft, raft.isReady else {
+        guard let raft, isCurrentLeader else {
             reconciler.stopLeading()
             return []
         }

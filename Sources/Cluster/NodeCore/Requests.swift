@@ -12,11 +12,13 @@ struct HeldRequests: Sendable {
         case query(RequestID, Query, Authority)
         case client(RequestID, ClientRequest, Authority)
         case local(UInt64, ClientCommand, Authority)
+        /// A command of the queue protocol that arrived during a replay, and has not been judged at all.
+        case early(UInt64, ClientCommand, Authority)
 
         var origin: CommandOrigin {
             switch self {
             case .query(let id, _, _), .client(let id, _, _): .request(id)
-            case .local(let id, _, _): .local(id)
+            case .local(let id, _, _), .early(let id, _, _): .local(id)
             }
         }
     }
@@ -77,6 +79,7 @@ extension NodeCore {
     }
 
     private mutating func judge(_ request: AccessRequest, by authority: Authority, from: AuditSource) -> Verdict {
+        if let error = replayRefusal(of: request, by: authority) { return .refused(error) }
         var verdict: Verdict = AccessTable.verdict(on: request, by: authority, state)
         if case .allowed = verdict, let error = refusal(ofGuest: authority, request) { verdict = .refused(error) }
         for var fact in AuditFact.all(request, by: authority, verdict) {
@@ -111,6 +114,8 @@ extension NodeCore {
 
     /// A command of a connection of the queue protocol.
     mutating func receive(_ command: ClientCommand, local id: UInt64, _ authority: Authority) {
+        // Clients of this protocol do not try again.
+        guard !isReplaying else { return hold(.early(id, command, authority)) }
         if authority == .queuePort { makeRoom(for: command.command) }
         let command = authority == .queuePort ? command : withoutDefaultTube(command, authority)
         switch judge(.command(command.command), by: authority, from: .local(id)) {
@@ -185,6 +190,7 @@ extension NodeCore {
                 settle(command, origin: .request(id), authority, from: .request(id))
             case .local(let id, let command, let authority):
                 settle(command, origin: .local(id), authority, from: .local(id))
+            case .early(let id, let command, let authority): receive(command, local: id, authority)
             case .client(let id, _, _):
                 effects.append(.respond(id, .failure(CoterieError(.notFound, "there is no such job"))))
             }

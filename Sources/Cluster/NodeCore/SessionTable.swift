@@ -128,11 +128,14 @@ struct SessionTable: Sendable {
     /// Forgets sessions that were not used for ``idleMilliseconds`` of log time, and ended ones after
     /// ``endedMilliseconds``.
     mutating func expire(milliseconds: UInt64) {
-        sessions = sessions.filter { _, session in
-            let limit =
+        // Filtering would hash every remaining session again.
+        let expired: [SessionID] = sessions.compactMap { id, session in
+            let limit: UInt64 =
                 session.firstOutstanding == .max ? SessionTable.endedMilliseconds : SessionTable.idleMilliseconds
-            return milliseconds - min(session.lastUsed, milliseconds) <= limit
+            return milliseconds - min(session.lastUsed, milliseconds) > limit ? id : nil
         }
+        for id in expired { sessions[id] = nil }
+        if sessions.count < sessions.capacity / 8 { sessions = sessions.filter { _ in true } }
     }
 
     private mutating func evictOldest() {

@@ -204,7 +204,7 @@ extension NodeCore {
             "learners": names(configuration?.learners), "quorum": quorumDocument,
             "workers": names(configuration?.learners.filter(roster.isWorker)),
             "toleratedFailures": JSONValue(toleratedFailures), "joining": joiningDocument,
-            "unhealthy": unhealthyDocument,
+            "unhealthy": unhealthyDocument, "replaying": .bool(isReplaying),
             "cordoned": names(
                 membership.members.map(\.id).filter {
                     state.scheduling.isCordoned($0) && !state.scheduling.isRetired($0)

@@ -45,3 +45,5 @@ public struct FIFO<Element> {
         return front.isEmpty ? back : front.reversed() + back
     }
 }
+
+extension FIFO: Sendable where Element: Sendable {}

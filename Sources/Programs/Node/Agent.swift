@@ -508,7 +508,7 @@ public final class Agent {
                 guard let chunk else { return self.input(.snapshotSendFailed(to: send.to)) }
                 if let frame = self.core.snapshotFrame(chunk, to: send.to) { self.perform(frame) }
             }
-        case .storeSnapshotChunk(let chunk): storage.storeChunk(chunk)
+        case .storeSnapshotChunk(let chunk): storage.storeChunk(chunk, highestLevel: options.highestLevel)
         case .respond(let id, let response): clients.respond(id, response)
         case .respondFromState(let id, let query, let viewer):
             answerFromState(query, for: viewer) { [weak self] in self?.clients.respond(id, $0) }

@@ -315,7 +315,7 @@ final class Storage {
         }
     }
 
-    func storeChunk(_ chunk: InstallSnapshot) {
+    func storeChunk(_ chunk: InstallSnapshot, highestLevel: Int) {
         let box = snapshots
         let position = chunk.metadata.position
         snapshotter.submit { () -> NodeInput in
@@ -327,7 +327,8 @@ final class Storage {
             else {
                 return .snapshotRejected(snapshot: position)
             }
-            return .snapshotInstalled(stored.metadata, state: bytes)
+            return .snapshotInstalled(
+                stored.metadata, state: ReceivedState(decoding: bytes, highestLevel: highestLevel))
         } then: { [weak self] input in
             self?.onInput?(input)
         }

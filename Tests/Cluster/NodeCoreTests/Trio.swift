@@ -175,7 +175,8 @@ struct Trio {
             if let frame = cores[node].snapshotFrame(chunk, to: send.to) { carryOut(frame, of: node, &arrivals) }
         case .storeSnapshotChunk(let chunk):
             installedSnapshots += 1
-            arrivals.append((node, .snapshotInstalled(chunk.metadata, state: chunk.data)))
+            let state = ReceivedState(decoding: chunk.data, highestLevel: levels[node])
+            arrivals.append((node, .snapshotInstalled(chunk.metadata, state: state)))
         case .persistPromise: arrivals.append((node, .promisePersisted))
         case .persistLineage: arrivals.append((node, .lineagePersisted))
         case .persistFence(let fence):

@@ -133,6 +133,16 @@ extension ProblemList {
 }
 
 extension NodeCore {
+    /// The only problem that a node lists during a replay, because the others would be those of the past.
+    var replayProblem: Problem? {
+        replayProgress.map { progress in
+            Problem(
+                kind: .catchingUp, object: ("Node", options.name), source: .status,
+                message: "node \(options.name) is replaying its log", lastError: progress,
+                remedy: "wait, or ask another node: until then, this one shows the past", command: ["status"])
+        }
+    }
+
     /// The faults of all members. Leaves out a dead node that was removed, or whose name a live node has taken.
     func nodeFaults(_ time: ProblemList.Time) -> [NodeFault] {
         let members: [GossipMember] = membership.members

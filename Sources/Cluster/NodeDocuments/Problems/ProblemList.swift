@@ -52,6 +52,10 @@ struct ProblemList {
             queueProblems, strandedLogs, skippedRuns, workerProblems,
         ].flatMap { $0 }
         let all: [Problem] = (fromState + flowProblems(beside: fromState)).filter { mayRead($0.source) }
+        return ProblemList.document(of: all, mayRead: mayRead)
+    }
+
+    fileprivate static func document(of all: [Problem], mayRead: (Query) -> Bool) -> JSONValue {
         let notices: JSONMembers = ProblemList.list(all.filter(\.kind.isNotice), mayRead: mayRead)
         return .object(
             ProblemList.list(all.filter { !$0.kind.isNotice }, mayRead: mayRead)
@@ -78,6 +82,7 @@ extension NodeCore {
         tunnels: [TunnelFault] = []
     ) -> Result<JSONValue, CoterieError> {
         if let fenceError { return .failure(fenceError) }
+        if let problem = replayProblem { return .success(ProblemList.document(of: [problem]) { _ in true }) }
         let time = ProblemList.Time(wall: wallClock, log: presentLogTime, queue: queueTime)
         let list = ProblemList(
             state: state, nodes: nodeFaults(time), time: time, census: leafCensus, stores: stores, flows: flows,

@@ -28,8 +28,8 @@ extension Agent {
         let until: MonotonicTime = loop.now + span
         let leaves: [RunKey] = core.ownPods.filter(keepsCheckpoints).map { RunKey($0) }
         scatter.leavesPausedUntil = max(scatter.leavesPausedUntil, until)
-        guard !leaves.isEmpty else { return then() }
-        assign(core.ownPods)
+        guard !leaves.isEmpty, let records = core.podsToRun else { return then() }
+        assign(records)
         loop.spawn { [self] in
             while leaves.contains(where: pods.hasProcesses), loop.now < until { await loop.sleep(Agent.leafCheck) }
             then()
@@ -43,7 +43,7 @@ extension Agent {
         saveCheckpoints(pausingFor: span) { [weak self] in self?.clients.respond(id, .done) }
         scatter.pauseTimer = scatter.pauseTimer ?? LoopTimer(loop: loop)
         scatter.pauseTimer?.start(at: scatter.leavesPausedUntil) { [weak self] in
-            if let self, !isStopping { assign(core.ownPods) }
+            if let self, !isStopping, let records = core.podsToRun { assign(records) }
         }
     }
 
