@@ -48,6 +48,8 @@ public struct DiskError: Error, Hashable, Sendable, CustomStringConvertible {
         case notFound
         /// The disk is full, or the quota is exceeded.
         case noSpace
+        /// The process or the host has too many open files.
+        case noDescriptors
         case readOnly
         case io
         /// Any other error, as errno.
@@ -70,6 +72,7 @@ public struct DiskError: Error, Hashable, Sendable, CustomStringConvertible {
             switch kind {
             case .notFound: "no such file"
             case .noSpace: "no space left"
+            case .noDescriptors: "too many open files"
             case .readOnly: "read-only file system"
             case .io: "input/output error"
             case .other(let errno): "errno \(errno)"

@@ -237,12 +237,13 @@ public struct Journal: Sendable {
         return JournalPosition(segment: active?.serial ?? 0, offset: active?.offset ?? 0, last: terms.last)
     }
 
-    /// Runs a disk operation. Any error except a full disk fences the journal: all later writes are refused.
+    /// Runs a disk operation. Any error except a lack of space or descriptors fences the journal: all later writes are
+    /// refused.
     private mutating func guarded(_ body: (inout Journal) throws(DiskError) -> Void) throws(JournalError) {
         do throws(DiskError) {
             try body(&self)
         } catch {
-            if error.kind == .noSpace { throw .noSpace(error) }
+            if error.kind == .noSpace || error.kind == .noDescriptors { throw .noSpace(error) }
             fence = error
             throw .failed(error)
         }

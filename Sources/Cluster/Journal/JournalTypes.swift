@@ -4,7 +4,8 @@ import Model
 
 /// The reason why a journal operation failed, and whether the journal is still usable.
 public enum JournalError: Error, Hashable, Sendable, CustomStringConvertible {
-    /// The disk is full. Nothing of the batch counts. The journal is unchanged, and the caller may try again.
+    /// The disk is full, or no descriptor is free. Nothing of the batch counts. The journal is unchanged, and the caller
+    /// may try again.
     case noSpace(DiskError)
     /// A write or sync failed, so the state of the disk is unknown. A second sync could report success although data is
     /// lost (LWN, "PostgreSQL's fsync surprise"). From now on the journal throws ``fenced``. The process must stop and

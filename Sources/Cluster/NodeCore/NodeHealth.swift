@@ -12,6 +12,7 @@ public enum Ailment: UInt8, Sendable {
     /// The host cannot start pods, for example because it does not allow user namespaces.
     case noSandbox = 3
     case diskHung = 4
+    case noDescriptors = 5
 
     /// The text that follows "node NAME is unhealthy:" in messages.
     package var text: String {
@@ -19,6 +20,7 @@ public enum Ailment: UInt8, Sendable {
         case .diskFull: "the disk is full"
         case .diskFailed: "the disk has failed"
         case .diskHung: "the disk hangs"
+        case .noDescriptors: "its agent lacks file descriptors"
         case .noSandbox: "pods cannot start there"
         }
     }

@@ -244,6 +244,8 @@ void coterie_trim_heap(void) { malloc_trim(0); }
 
 void coterie_widen_pipe(int descriptor) { fcntl(descriptor, F_SETPIPE_SZ, 1 << 20); }
 
+int coterie_accept(int listener) { return accept4(listener, NULL, NULL, SOCK_CLOEXEC | SOCK_NONBLOCK); }
+
 int coterie_pidfd(int pid) {
     long fd = syscall(SYS_pidfd_open, pid, 0);
     if (fd < 0) return -errno;

@@ -113,7 +113,13 @@ public final class DescriptorSocket: LoopHandleOwner {
             }
             copies.append(copy)
         }
-        queue.append((bytes, copies))
+        send(bytes, handingOver: copies)
+    }
+
+    /// Like ``send(_:descriptors:)``, but closes the descriptors when they are sent, and so needs no free ones.
+    package func send(_ bytes: [UInt8], handingOver descriptors: [Int32]) {
+        guard !isClosed, !isBroken, !bytes.isEmpty else { return descriptors.forEach { Glibc.close($0) } }
+        queue.append((bytes, descriptors))
         flush()
     }
 

@@ -1,4 +1,5 @@
 // Accepts connections on TCP ports and Unix sockets.
+import CPlatform
 import CUV
 import Glibc
 import Model
@@ -10,9 +11,13 @@ public final class Listener: LoopHandleOwner {
         case pipe(HandleBox<uv_pipe_t, Listener>)
     }
 
+    private static let retryPause: TimeSpan = .milliseconds(100)
+
     private let loop: EventLoop
     private let box: Box
     private var isClosed = false
+    private var watcher: ReadinessWatcher?
+    private var retryTimer: LoopTimer?
     /// The address on which the socket listens, with the port that the kernel chose.
     public private(set) var localAddress: SocketAddress?
 
@@ -110,46 +115,60 @@ public final class Listener: LoopHandleOwner {
         case .tcp(let box): box.attach(self)
         case .pipe(let box): box.attach(self)
         }
-        var status = status
-        if status >= 0 {
-            status = uv_listen(raw, backlog) { handle, status in
-                guard status >= 0 else { return }
-                HandleBox<uv_stream_t, Listener>.owner(handle)?.accept()
+        do throws(UVError) {
+            try UVError.check(status)
+            // libuv keeps the error `EADDRINUSE` of a bind for the next call.
+            if case .tcp(let box) = box {
+                var (address, size): (sockaddr_storage, Int32) = (
+                    sockaddr_storage(), Int32(MemoryLayout<sockaddr_storage>.size)
+                )
+                try UVError.check(
+                    withUnsafeMutablePointer(to: &address) { uv_tcp_getsockname(box.raw, $0.up(), &size) })
             }
-        }
-        guard status >= 0 else {
+            guard let descriptor else { throw .invalid }
+            guard listen(descriptor, backlog) == 0 else { throw UVError(errno: errno) }
+            try watch()
+        } catch {
             close()
-            throw UVError(code: status)
+            throw error
         }
     }
 
-    private func accept() {
-        let stream: ByteStream
-        do {
-            switch box {
-            case .tcp: stream = try ByteStream.unconnectedTCP(loop)
-            case .pipe: stream = try ByteStream.unconnectedPipe(loop)
+    /// `uv_listen` would not do. Without free descriptors it closes the waiting connections, and once another thread has
+    /// taken the descriptor that it keeps for that, it never returns to the loop.
+    private func watch() throws(UVError) {
+        guard let descriptor else { return }
+        watcher = try ReadinessWatcher(loop: loop, descriptor: descriptor) { [weak self] in self?.acceptWaiting() }
+    }
+
+    /// Limited to the connections that may be waiting now.
+    private func acceptWaiting() {
+        for _ in 0..<1_024 {
+            guard let descriptor else { return }
+            let taken: Int32 = coterie_accept(descriptor)
+            guard taken >= 0 else {
+                if errno == EAGAIN { return }
+                if errno == EINTR || errno == ECONNABORTED { continue }
+                return pause()
             }
-        } catch {
-            return
+            guard let stream = try? ByteStream.adopt(loop: loop, descriptor: taken) else { continue }
+            if let onConnection { onConnection(stream) } else { stream.close() }
         }
-        guard uv_accept(raw, stream.raw) >= 0 else { return stream.close() }
-        stream.connected()
-        if let onConnection { onConnection(stream) } else { stream.close() }
+    }
+
+    /// Leaves the connections in the kernel's queue for a while, because the process lacks descriptors or memory.
+    private func pause() {
+        watcher.take()?.close()
+        retryTimer = retryTimer ?? LoopTimer(loop: loop)
+        retryTimer?.start(after: Listener.retryPause) { [weak self] in
+            do throws(UVError) { try self?.watch() } catch { self?.pause() }
+        }
     }
 
     /// Accepts all waiting connections, then closes. Without this, the kernel would reset connections that are
     /// still waiting.
     public func closeAfterAccepting() {
-        var descriptor: uv_os_fd_t = -1
-        // Limited to the connections that may be waiting now. Later clients find the port closed in any case.
-        for _ in 0..<1_024 where !isClosed && uv_fileno(raw.up(), &descriptor) == 0 {
-            let taken = Glibc.accept(descriptor, nil, nil)
-            if taken < 0 { break }
-            _ = fcntl(taken, F_SETFD, FD_CLOEXEC)
-            guard let stream = try? ByteStream.adopt(loop: loop, descriptor: taken) else { continue }
-            if let onConnection { onConnection(stream) } else { stream.close() }
-        }
+        acceptWaiting()
         close()
     }
 
@@ -163,6 +182,8 @@ public final class Listener: LoopHandleOwner {
         guard !isClosed else { return }
         isClosed = true
         onConnection = nil
+        watcher.take()?.close()
+        retryTimer.take()?.close()
         switch box {
         case .tcp(let box): box.close()
         case .pipe(let box): box.close()

@@ -43,9 +43,13 @@ extension SocketAddress.Host {
     public var isIPv6: Bool { if case .v6 = self { true } else { false } }
 
     /// The addresses of the interfaces that are up, except loopback and IPv6 link-local addresses.
-    public static func ofInterfaces() -> [Self] {
+    public static func ofInterfaces() -> [Self] { askInterfaces() ?? [] }
+
+    /// Like ``ofInterfaces()``, but nil if the kernel cannot be asked, as without a free descriptor.
+    package static func askInterfaces() -> [Self]? {
         var list: UnsafeMutablePointer<ifaddrs>?
-        guard getifaddrs(&list) == 0, let list else { return [] }
+        guard getifaddrs(&list) == 0 else { return nil }
+        guard let list else { return [] }
         defer { freeifaddrs(list) }
         return sequence(first: list, next: { $0.pointee.ifa_next }).compactMap { entry in
             guard entry.pointee.ifa_flags & UInt32(IFF_UP) != 0, let pointer = entry.pointee.ifa_addr,

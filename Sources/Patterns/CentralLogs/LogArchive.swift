@@ -168,8 +168,12 @@ final class LogArchive {
         guard files[digest] != nil else { return nil }
         let bytes: [UInt8]? = store.get(digest, limit: LogSegment.largestBytes)
         if let bytes, let segment = try? LogSegment(decoding: bytes, where: isWanted) { return segment }
-        log("the log segment \(store.path(digest)) is missing or damaged")
-        if access(store.path(digest), F_OK) != 0 { remove(digest) }
+        // The store removes a damaged file, so one that is still there could not be opened or decoded.
+        let isGone: Bool = access(store.path(digest), F_OK) != 0
+        log(
+            "the log segment \(store.path(digest)) "
+                + (isGone || bytes != nil ? "is missing or damaged" : "cannot be opened now"))
+        if isGone { remove(digest) }
         return nil
     }
 

@@ -48,7 +48,7 @@ extension Agent {
             return
         }
         if tunnels == nil { NodeTunnels.use(of: directory.path) }
-        tunnels = TunnelReport(in: directory.path) ?? TunnelReport()
+        tunnels = TunnelReport(in: directory.path) ?? (descriptors.shortage == nil ? nil : tunnels) ?? TunnelReport()
         peers.closeNeedlessTunnels()
         let probe: [UInt8] = [DatagramPath.probeMark] + ready.address.description.utf8
         for address in datagramStreams.review() { send(datagram: probe, to: address, mayUseStream: false) }

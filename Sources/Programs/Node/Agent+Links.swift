@@ -16,7 +16,10 @@ extension Agent {
         ByteStream.connect(
             loop: loop, toNode: test.address, inSmallSegments: test.hasSmallSegments, timeout: test.timeout
         ) { [loop] result in
-            guard case .success(let stream) = result else { return report(.notConnected) }
+            let stream: ByteStream
+            do throws(UVError) { stream = try result.get() } catch {
+                return report(error.lacksDescriptors ? .notTried : .notConnected)
+            }
             stream.sendFullSegment(LinkTest.greeting, loop: loop, timeout: test.timeout) {
                 report($0 ? .delivered : .stalled)
             }

@@ -48,7 +48,9 @@ extension Agent {
     /// Tells the core whether this host is fit for pods.
     func tellHealth() {
         let takesNone: Bool = pods.refusal != nil && options.runsPods && !isolation.contains(.onlyPlainJobs)
-        let ailment: Ailment? = disk.isLow ? .diskFull : takesNone ? .noSandbox : nil
+        if descriptors.review(now: loop.now) { tellDescriptors() }
+        let ailment: Ailment? =
+            disk.isLow ? .diskFull : descriptors.shortage != nil ? .noDescriptors : takesNone ? .noSandbox : nil
         guard ailment != toldAilment else { return }
         if ailment == .diskFull {
             log(.warning, "the disk of \(directory.path) is full, so this node gets no new pods")
@@ -57,6 +59,14 @@ extension Agent {
         }
         toldAilment = ailment
         input(.ailment(ailment))
+    }
+
+    private func tellDescriptors() {
+        clients.isShortOfDescriptors = descriptors.shortage != nil
+        guard let shortage = descriptors.shortage else {
+            return log(.info, "file descriptors are free again, so this node gets pods again")
+        }
+        log(.error, "this node lacks file descriptors, and gets no new pods: \(shortage.cause) (\(shortage.remedy))")
     }
 
     /// Passes the wall clock time to the core. When a new minute begins, also tells the core so, and renews the

@@ -61,6 +61,7 @@ public final class Agent {
     /// The addresses of the peers that this node had before it was reset. They serve as additional seed addresses.
     let formerPeers: [SocketAddress]
     let disk: DiskWatch
+    let descriptors: DescriptorWatch = DescriptorWatch()
     var toldAilment: Ailment?
     /// The id of the latest linearizable read that was started to renew the leases of pods. Queues, snapshots and
     /// client admission start such reads too, and the ids must not collide.
@@ -272,6 +273,7 @@ public final class Agent {
         keys.onLog = { [weak self] level, text in self?.log(level, text) }
         clients.versionDocument = { [weak self] in try? self?.core.document(.version).get().text() }
         clients.levelRefusal = { [weak self] level in self?.core.refusal(ofNodeAtLevel: level) }
+        clients.descriptorRefusal = { [descriptors, name = options.name] in descriptors.refusal(ofClientOf: name) }
         clients.consoleProcess = { [weak self] in self?.console?.processID }
         knownPeers.onFailure = { [weak self] text in self?.log(.warning, text) }
         disk.onChange = { [weak self] in self?.tellHealth() }

@@ -26,6 +26,11 @@ final class ClientServer {
     /// Maximum number of connections to the stream port that have not sent a hello yet. A further one replaces the
     /// oldest. So unauthenticated peers, which can only connect and wait, cannot block clients that have the key.
     var unauthenticatedLimit = 512
+    /// While this is set, few such connections are kept, so that the last descriptors stay free.
+    var isShortOfDescriptors: Bool = false
+    private static let unauthenticatedInShortage: Int = 8
+    /// Why a client from the network cannot have a descriptor now; nil if it can.
+    var descriptorRefusal: () -> CoterieError? = { nil }
     /// Maximum number of unanswered requests, both for one connection and for all connections of one pod.
     static let requestLimit = 8_192
     /// Maximum number of streams of one pod, for requests, queues and services together.
@@ -194,8 +199,8 @@ final class ClientServer {
         let connection = Connection(number: number, link: link, authority: authority)
         connections[number] = connection
         if mayBeNode {
-            if unauthenticated.count >= unauthenticatedLimit, let oldest = unauthenticated.min(),
-                let connection = connections[oldest]
+            let limit: Int = isShortOfDescriptors ? ClientServer.unauthenticatedInShortage : unauthenticatedLimit
+            if unauthenticated.count >= limit, let oldest = unauthenticated.min(), let connection = connections[oldest]
             {
                 refused += 1
                 drop(connection)
@@ -267,6 +272,7 @@ final class ClientServer {
             guard !mayBeNode || !isFull else {
                 return refuse(CoterieError(.busy, "this node has too many clients", hint: "ask another node"))
             }
+            if mayBeNode, let refusal = descriptorRefusal() { return refuse(refusal) }
             unauthenticated.remove(connection.number)
             guard let shown = connection.link.stream.shownKey, let credential = shown.credential else {
                 return welcome(connection, answer)

@@ -42,9 +42,9 @@ final class JoinWatch {
     /// Returns true if the host has just lost the address, false if it has just got the address back, and nil if
     /// nothing has changed.
     func addressChange(_ address: SocketAddress) -> Bool? {
-        guard !address.isLoopback else { return nil }
+        guard !address.isLoopback, let hosts = SocketAddress.Host.askInterfaces() else { return nil }
         let wasLost = isAddressLost
-        let isLost = !SocketAddress.Host.ofInterfaces().contains(address.host)
+        let isLost = !hosts.contains(address.host)
         guard wasLost != nil || !isLost else { return nil }
         isAddressLost = isLost
         return wasLost == !isLost ? isLost : nil

@@ -33,8 +33,11 @@ final class Storage {
         /// Written and synced.
         case done(needsMaintenance: Bool, after: TimeSpan)
         case full(String)
+        case noDescriptors
         case failed(String)
     }
+
+    private static let descriptorPause: TimeSpan = .milliseconds(100)
 
     private let loop: EventLoop
     private let writer: WorkerThread
@@ -48,6 +51,8 @@ final class Storage {
     private var isWriting = false
     private var hasFailed = false
     private let retryTimer: LoopTimer
+    private var changes: FIFO<(work: @Sendable () throws -> Void, done: NodeInput)> = FIFO()
+    private let changeTimer: LoopTimer
     private(set) var isFull = false
     /// How long the disk took for each write of the journal, its sync included.
     private(set) var syncs = Histogram.ofRequests
@@ -158,6 +163,7 @@ final class Storage {
         writer = try WorkerThread(loop: loop, name: "storage")
         snapshotter = try WorkerThread(loop: loop, name: "snapshots")
         retryTimer = LoopTimer(loop: loop)
+        changeTimer = LoopTimer(loop: loop)
     }
 
     // MARK: - Journal
@@ -189,8 +195,8 @@ final class Storage {
                 return WriteOutcome.done(
                     needsMaintenance: box.journal.needsMaintenance, after: EventLoop.clock() - began)
             } catch {
-                if case .noSpace = error { return .full("\(error)") }
-                return .failed("\(error)")
+                guard case .noSpace(let cause) = error else { return .failed("\(error)") }
+                return cause.kind == .noDescriptors ? .noDescriptors : .full("\(error)")
             }
         } then: { [weak self] outcome in
             self?.wrote(count, bytes, lastTicket: batch[count - 1].ticket, outcome)
@@ -218,6 +224,7 @@ final class Storage {
             }
             isFull = true
             retryTimer.start(after: .seconds(1)) { [weak self] in self?.writeNext() }
+        case .noDescriptors: retryTimer.start(after: Storage.descriptorPause) { [weak self] in self?.writeNext() }
         case .failed(let why):
             hasFailed = true
             onInput?(.storageFailed(why))
@@ -242,17 +249,7 @@ final class Storage {
 
     /// Writes the first entry of a new cluster.
     func found(_ request: PersistRequest) {
-        let box = self.box
-        writer.submit { () -> String? in
-            do throws(JournalError) {
-                try box.journal.write([request])
-                return nil
-            } catch {
-                return "\(error)"
-            }
-        } then: { [weak self] failure in
-            self?.onInput?(failure.map { .storageFailed($0) } ?? .founded)
-        }
+        change(then: .founded) { [box] in try box.journal.write([request]) }
     }
 
     func persistPromise(_ promise: BootstrapPromise?) {
@@ -267,15 +264,34 @@ final class Storage {
 
     /// Replaces a small file, or deletes it if `bytes` is nil.
     private func replace(_ path: String, _ bytes: [UInt8]?, then done: NodeInput) {
-        writer.submit { () -> String? in
-            do throws(CoterieError) {
-                if let bytes { try writeFileDurably(path, bytes, mode: 0o600) } else { try removeFileDurably(path) }
-                return nil
-            } catch {
-                return error.message
+        change(then: done) {
+            if let bytes { try writeFileDurably(path, bytes, mode: 0o600) } else { try removeFileDurably(path) }
+        }
+    }
+
+    /// Makes rare changes one after another. A change that fails for lack of descriptors is repeated, because the disk has
+    /// not failed.
+    private func change(then done: NodeInput, _ work: @escaping @Sendable () throws -> Void) {
+        changes.append((work, done))
+        if changes.count == 1 { makeNextChange() }
+    }
+
+    private func makeNextChange() {
+        guard let (work, done) = changes.first else { return }
+        writer.submit { () -> NodeInput? in
+            do { try work() } catch {
+                return DescriptorShortage.find(needing: 4) == nil
+                    ? .storageFailed((error as? CoterieError)?.message ?? "\(error)") : nil
             }
-        } then: { [weak self] failure in
-            self?.onInput?(failure.map { .storageFailed($0) } ?? done)
+            return done
+        } then: { [weak self] input in
+            guard let self else { return }
+            guard let input else {
+                return changeTimer.start(after: Storage.descriptorPause) { [weak self] in self?.makeNextChange() }
+            }
+            changes.popFirst()
+            makeNextChange()
+            onInput?(input)
         }
     }
 
@@ -340,6 +356,7 @@ final class Storage {
         // Include what was queued in this turn of the loop.
         writeNext()
         retryTimer.close()
+        changeTimer.close()
         writer.stop()
         snapshotter.stop()
         box.journal.close()

@@ -29,6 +29,7 @@ public final class PosixDisk: Disk {
             switch code {
             case ENOENT: .notFound
             case ENOSPC, EDQUOT: .noSpace
+            case EMFILE, ENFILE: .noDescriptors
             case EROFS: .readOnly
             case EIO: .io
             default: .other(code)

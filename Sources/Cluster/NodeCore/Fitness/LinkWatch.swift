@@ -11,6 +11,8 @@ public struct LinkTest: Hashable, Sendable {
         /// The connection opened, but its segment was not acknowledged.
         case stalled
         case notConnected
+        /// This node had no descriptor for the connection.
+        case notTried
     }
 
     public var peer: NodeID
@@ -120,8 +122,10 @@ struct LinkWatch: Sendable {
     mutating func tested(_ test: LinkTest, _ outcome: LinkTest.Outcome, isAlone: Bool = false) -> LinkTest? {
         guard var link = links[test.peer], link.isUnderWay else { return nil }
         switch outcome {
+        case .notTried: link.streak = (nil, 0)
         case _ where !link.member.state.isPresent: link.isListening = outcome == .delivered
-        case _ where isAlone && outcome != .delivered: link.streak = (nil, 0)
+        // A member without descriptors accepts no connection, so its kernel's queue fills.
+        case _ where outcome != .delivered && (isAlone || link.member.ailment == .noDescriptors): link.streak = (nil, 0)
         case .stalled where !test.hasSmallSegments: return link.test(inSmallSegments: true)
         case .stalled: link.count(.noData)
         case .notConnected: link.count(.noConnection)

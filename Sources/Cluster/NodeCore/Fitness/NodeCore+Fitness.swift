@@ -47,7 +47,10 @@ extension NodeCore {
     private static let longestReviewGap: TimeSpan = .seconds(2)
 
     mutating func reviewFitness() {
-        if now - fitness.reviewedAt > NodeCore.longestReviewGap || fullDisk != nil { fitness.disk.excuse(now: now) }
+        if now - fitness.reviewedAt > NodeCore.longestReviewGap || fullDisk != nil || health.observed == .noDescriptors
+        {
+            fitness.disk.excuse(now: now)
+        }
         fitness.reviewedAt = now
         let reports: [NodeVerdict.Report] = fitness.reports ?? readReports()
         reviewLog(reports)

@@ -118,6 +118,11 @@ extension ProblemList {
                     .nodeUnhealthy, "is unhealthy", Ailment.diskFull.text,
                     "free disk space there, for example by deleting the pods that fill it",
                     ["get", "pods", "-o", "wide"])
+            case .ailment(.noDescriptors):
+                return problem(
+                    .nodeUnhealthy, "is unhealthy", Ailment.noDescriptors.text,
+                    "close connections to it, or raise the limit of open files that its log names; it recovers by itself",
+                    describe)
             case .ailment(let ailment):
                 let step: String = ailment == .diskFailed ? "repair its disk" : "correct what this command finds there"
                 return problem(

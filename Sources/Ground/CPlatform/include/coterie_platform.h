@@ -58,6 +58,9 @@ void coterie_ignore_broken_pipes(void);
 /// the listed descriptors. If a step fails in the child, its errno is returned, negated.
 int coterie_start_process(const struct coterie_spawn *_Nonnull options);
 
+/// Accepts a connection as a descriptor that neither blocks nor is inherited. Returns -1 and sets errno on failure.
+int coterie_accept(int listener);
+
 /// Returns a descriptor that becomes readable when the process has ended (pidfd_open).
 int coterie_pidfd(int pid);
 
