@@ -25,6 +25,7 @@ from engine_gates.common import expect
 from stand_ins import add_accounts
 
 CACHED_JOBS, ENDED_JOBS, CORES, RUNNING_JOBS, WAITING_PODS = 5000, 30_000, 128, 200, 1000
+REPLAYED_JOBS, FILLER_MEBIBYTES = 20_000, 150
 SAMPLES, IDLE_SECONDS, USER_ID = 50, 12, 4321
 SMALL_JOB = ("scatter", "--index", "1", "--leaf", "true")
 SNAKEMAKE = REPOSITORY / ".build/pytest/bin/snakemake"
@@ -135,6 +136,74 @@ def full_table(programs: Path) -> Iterator[Row]:
         owner.run(*SMALL_JOB)
 
 
+def add_cancelled_jobs(cluster: Cluster, count: int) -> None:
+    def add(number: int) -> None:
+        call(cluster, "", {"name": f"old{number}", "leaf": "true", "index": 1})
+        call(cluster, f"/old{number}/cancel", {})
+
+    for name in cluster.names:
+        cluster.nodes[0].client.run("cordon", name)
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(add, range(count)))
+
+
+def replay(programs: Path) -> Iterator[Row]:
+    """A node replays 20,000 jobs: as a follower that catches up, at a restart, and from a snapshot."""
+    with metered(Cluster(programs, 3, http=True, tmpfs="4g")) as cluster:
+        node, client, turns = cluster["n2"], cluster.client(["n0"]), cluster.directory / "turns-n2"
+        node.environment["TURNS"] = str(turns)
+
+        def restart(title: str) -> Iterator[Row]:
+            turns.write_text("")
+            cluster.start([node.name])
+            until("the node has all jobs", lambda: node.client.ask("gather", "show", f"old{REPLAYED_JOBS - 1}"), 600)
+            # The events about the replayed jobs follow.
+            time.sleep(2)
+            opening, *later = map(float, turns.read_text().split())
+            yield Row(f"{title}: ms before the loop first waits", opening)
+            yield Row(f"{title}: the longest turn, ms", max(later, default=0), most=250)
+            yield Row(f"{title}: ms in all", opening + sum(later))
+            cluster.kill([node.name])
+
+        cluster.kill([node.name])
+        add_cancelled_jobs(cluster, REPLAYED_JOBS)
+        yield from restart("catching up")
+        yield from restart("a restart")
+        # Enough bytes for a snapshot, after which the leader drops the entries that the node lacks.
+        client.run("queue", "set", "filler", "job-size=1MiB")
+        for _ in range(FILLER_MEBIBYTES):
+            client.run("queue", "put", "filler", stdin="x" * (1 << 20))
+            client.run("queue", "purge", "filler")
+        earlier = set((node.data / "snapshots").iterdir())
+        yield from restart("a snapshot")
+        expect("whether the node has a new snapshot", bool(set((node.data / "snapshots").iterdir()) - earlier), True)
+
+
+def event_watchers(programs: Path) -> Iterator[Row]:
+    """A request beside 100 new watchers of a node's 4,096 events, and beside a long list."""
+    with Cluster(programs, 1, http=True) as cluster, contextlib.ExitStack() as links:
+        def begin(path: str) -> None:
+            link = links.enter_context(contextlib.closing(http.client.HTTPConnection("127.0.0.1", cluster.nodes[0].http_port, timeout=TIMEOUT)))
+            link.request("GET", path, headers={"Authorization": "Bearer " + cluster.key.read_text().strip()})
+
+        def slowest_request() -> float:
+            times, end = [], time.monotonic() + 5
+            while (began := time.monotonic()) < end:
+                call(cluster, "/old0")
+                times.append(time.monotonic() - began)
+                time.sleep(0.02)
+            return max(times) * 1000
+
+        add_cancelled_jobs(cluster, 4096)
+        yield Row("the slowest request alone, elapsed ms", slowest_request())
+        for _ in range(100):
+            begin("/v1/events")
+        yield Row("beside the watchers", slowest_request(), most=250)
+        for _ in range(10):
+            begin("/v1/gathers")
+        yield Row("beside ten lists of all jobs", slowest_request(), most=250)
+
+
 def share_directory(cluster: Cluster) -> Path:
     """Makes the account `colleague`, and a directory for its jobs with --here."""
     isolate_mounts()
@@ -240,8 +309,9 @@ def waiting_pods(programs: Path) -> Iterator[Row]:
         yield Row("beside the pods ÷ alone", cost() / alone, most=2)
 
 
-PARTS: dict[str, Part] = {"cached-jobs": cached_jobs, "full-table": full_table, "wide-job": wide_job, "many-jobs": many_jobs,
-                          "snakemake": snakemake, "waiting-pods": waiting_pods}
+PARTS: dict[str, Part] = {"cached-jobs": cached_jobs, "full-table": full_table, "replay": replay, "wide-job": wide_job,
+                          "event-watchers": event_watchers, "many-jobs": many_jobs, "snakemake": snakemake,
+                          "waiting-pods": waiting_pods}
 
 
 def main() -> int:
