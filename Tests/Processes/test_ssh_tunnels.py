@@ -1,19 +1,21 @@
 """Clusters of `up --through-ssh`: hosts that admit only ssh, or cannot be reached at all. All share one home."""
 
 
+import contextlib
 import json
 import shlex
 import time
 
 import pytest
 from cluster import until
-from ssh_desk import machines, python, running
-from ssh_firewalls import DROP, PROHIBIT, REFUSE, admit_only, hide, start_sshd, stop_sshd
+from ssh_desk import configure_sshd, machines, python, running
+from ssh_firewalls import DROP, PROHIBIT, REFUSE, admit_only, hide, limit_ssh, put_behind_router, start_sshd, stop_sshd
 from ssh_lab import ACCOUNTS, run
 from test_relays import PORT, SERVICE, pod, server
 from test_ssh_lifetime import AGAIN, NODE, PRIVATE_CRON, alive, elsewhere, lose, power_off, start_cron
 
 UP = "coterie up --detach --hosts lab1,lab2,lab3 --through-ssh --cores 2"
+OFFICE_UP = "coterie up --detach --no-autostart --hosts lab1 --workers lab2,lab3,lab4 --through-ssh"
 KEYS = ".ssh/authorized_keys"
 #: The user's file ends without a newline.
 OWN_KEYS = f"printf '# mine\\r\\n\\n%s' \"$(cat .ssh/id_ed25519.pub)\" >{KEYS}; chmod 400 {KEYS}; cp -p {KEYS} own-keys"
@@ -283,7 +285,7 @@ def test_a_refused_login_is_rare_and_explained(programs):
         until("it is repaired", lambda: "refusedLogin" not in problems(hosts[0]))
 
 
-def test_a_full_home_and_an_unknown_host_key_lock_nobody_out(programs):
+def test_a_full_home_locks_nobody_out(programs):
     with machines(programs, "lab1", "lab2") as (desk, first, second):
         for host in (first, second):
             admit_only(host, 22, REFUSE)
@@ -291,13 +293,93 @@ def test_a_full_home_and_an_unknown_host_key_lock_nobody_out(programs):
         second.run(f"cp -a /home/ada/.ssh /tmp/ssh && mount -t tmpfs -o size=64k,mode=700,uid={ACCOUNTS['ada']} tmpfs /home/ada/.ssh && "
                    "cp -a /tmp/ssh/* /home/ada/.ssh && ! cat /dev/zero >/home/ada/.ssh/filler", "root")
         up = "coterie up --detach --hosts lab1,lab2 --through-ssh"
-        desk.run("printf 'Host lab1\\n UserKnownHostsFile /dev/null\\n StrictHostKeyChecking no\\n' >.ssh/config")
-        desk.run(up, code=1, says=["has no host key of lab1", "No space left on device", "neither directly nor through ssh"])
-        desk.run(f"rm .ssh/config; {up}", says=["lab2: the other hosts cannot log in there", "No space left on device"])
+        desk.run(up, says=["lab2: the other hosts cannot log in there", "No space left on device"])
         desk.run(PIPELINE)
         desk.run("coterie down --delete-data")
         for host in (first, second):
             host.run(f"cmp {KEYS} own-keys && ! ls .ssh | grep coterie")
+
+
+def test_host_keys_come_from_the_hosts_and_are_checked(programs):
+    with machines(programs, "lab1", "lab2", "lab3") as (desk, *hosts):
+        for host in hosts:
+            admit_only(host, 22, REFUSE)
+        config = ("Host lab1\n UserKnownHostsFile /dev/null\n StrictHostKeyChecking no\n"
+                  "Host lab2\n UserKnownHostsFile none\n KnownHostsCommand /bin/cat '/home/ada/my hosts'\n"
+                  "Host lab3\n UserKnownHostsFile '/home/ada/my hosts'\n")
+        desk.run(f"mv .ssh/known_hosts 'my hosts'; printf %s {shlex.quote(config)} >.ssh/config")
+        desk.run("printf 'through-ssh: true\\nlike-ssh: yes\\nlogin-env: false\\n' >up.yaml")
+        said = desk.run("coterie up --detach --hosts lab1,lab2,lab3 --config up.yaml")
+        assert "authorized_keys on lab1, lab2, lab3 has a key of the cluster" in said
+
+        desk.run("rm /home/host-key*; ssh-keygen -q -t ed25519 -N '' -f /home/host-key", "root")
+        for host in hosts:
+            stop_sshd(host)
+            start_sshd(host)
+        until("another host key is refused", lambda: "Host key verification failed" in hosts[0].attempt(f"cat {NODE}/agent.log").stdout, 120)
+
+
+def test_a_failed_up_leaves_no_authorized_keys_that_it_has_made(programs):
+    with machines(programs, "lab1", "lab2") as (desk, *hosts):
+        desk.run(f"mv {KEYS} {KEYS}2")
+        hosts[0].firewall(f"-I INPUT -s {hosts[1].address} -p tcp --syn -j REJECT")
+        hosts[1].firewall(f"-I INPUT -s {hosts[0].address} -p tcp --syn -j REJECT")
+        failed = desk.attempt("coterie up --detach --hosts lab1,lab2 --through-ssh")
+        assert desk.run("ls .ssh").split() == ["authorized_keys2", "id_ed25519", "id_ed25519.pub", "known_hosts"]
+        assert failed.returncode == 1 and "a rate limit such as ufw limit" in failed.stderr and "waiting" not in failed.stderr, failed.stderr
+
+
+@contextlib.contextmanager
+def office(programs):
+    """Yields the desk and three desktops behind one router, and a server that admits only ssh."""
+    with machines(programs, "labgate", "lab1", "lab2", "lab3", "lab4") as (desk, gate, server, *desktops):
+        put_behind_router([desk, *desktops], gate)
+        admit_only(server, 22, PROHIBIT)
+        yield desk, server, desktops
+
+
+def test_up_repeats_the_logins_that_sshd_drops(programs):
+    with office(programs) as (desk, server, _):
+        # Each login holds the only place for a second, so that those of the desktops overlap.
+        server.run(f"echo 'sleep 0.5; cat /home/ada/{KEYS}' >/etc/slow-keys", "root")
+        slow = "MaxStartups 1\nAuthorizedKeysFile none\nAuthorizedKeysCommand /bin/sh /etc/slow-keys\nAuthorizedKeysCommandUser ada"
+        configure_sshd(server, shlex.quote(slow))
+        desk.run(OFFICE_UP)
+        assert "MaxStartups" in server.run("cat /tmp/sshd.log", "root")
+        assert alive(server) == ["lab1", "lab2", "lab3", "lab4"]
+
+
+@pytest.mark.long
+def test_hosts_behind_one_router_stay_within_a_rate_limit(programs):
+    def rejected():
+        return server.run("iptables -nvxL INPUT | awk '/hit_count/ { print $1 }'", "root").strip()
+
+    with office(programs) as (desk, server, desktops):
+        limit_ssh(server)
+        desk.run(OFFICE_UP)
+        time.sleep(31)  # Until then, the hosts have no login left.
+        stop_sshd(server)
+        until("status names the limit", lambda: "a rate limit" in desktops[0].attempt(f"cat {NODE}/agent.log").stdout)
+        time.sleep(10)
+        start_sshd(server)
+        began = time.monotonic()
+        desk.run("ssh lab1 true")
+        until("the tunnels are back", lambda: len(json.loads(server.run(f"cat {NODE}/data/tunnels/report.json"))["open"]) == len(desktops), 120)
+        print(f"{time.monotonic() - began:.0f} s")
+        desk.run("ssh lab1 true")
+        assert rejected() == "0"
+        # A host that starts again knows its neighbours without a session.
+        remembered = json.loads(desktops[0].run(f"cat {NODE}/data/tunnels/neighbours.json")).values()
+        assert max(len(each["ids"]) for each in remembered) == len(desktops)
+
+
+@pytest.mark.long
+def test_up_outlasts_a_rate_limit(programs):
+    """The limit admits two connections, so it rejects first the desk's own login, and then a desktop's."""
+    with office(programs) as (desk, server, _):
+        limit_ssh(server, rejected=3)
+        desk.run("while ssh lab1 true; do :; done; " + OFFICE_UP, says=["because the connection to lab1 was refused", "for a possible rate limit on ssh to pass"])
+        assert alive(server) == ["lab1", "lab2", "lab3", "lab4"]
 
 
 def test_containers_with_the_same_address(programs):
@@ -387,7 +469,7 @@ def test_a_killed_tunnel_process_ends_no_shard(programs):
 
 @pytest.mark.long
 def test_a_recovery_gives_the_survivors_new_keys(programs):
-    """A node that is reset keeps its address. The laptop that runs the recovery has no host keys."""
+    """A node that is reset keeps its address. The laptop that runs the recovery has no `known_hosts`."""
     with machines(programs, *(f"lab{number}" for number in range(1, 5))) as (desk, *hosts):
         for host in hosts:
             admit_only(host, 22, REFUSE)

@@ -26,6 +26,10 @@ from ._watch import STEP_SECONDS, Watch, in_background
 #: For this long, a failed login also stands for later ones. Hosts lock out users whose authentication is refused repeatedly.
 _FAILED_SECONDS = 2.0
 _REFUSED_SECONDS = 60.0
+#: The pauses after logins in a row that have reached a host, which may count them, as in `LoginLimit.swift`. A host that goes on
+#: rejecting them is tried at the start of each cycle, together with the cluster's tunnels.
+_REACHED_SECONDS = (2.0, 6.0, 12.0)
+_CYCLE_SECONDS = 40
 _UNREACHED = ("unavailable", "deadline")
 #: The errors of Linux, by number.
 _REASONS = {FOREIGN_PORT: "no member has it", BROKEN_LINK: "the tunnel broke", 110: "timed out", 111: "connection refused"}
@@ -47,6 +51,7 @@ class Tunnel:
         self._url, self._address = url, SSHAddress.of(url)
         self._lock = threading.Lock()
         self._runs: dict[str, _Run] = {}
+        self._reached = 0
         self._session: Session | None = None
         self._link: tuple[Multiplexer, Login] | None = None
 
@@ -107,14 +112,26 @@ class Tunnel:
         if self._link and self._link[1].cluster_id == login.cluster_id:
             self._link = self._link[0], login
 
+    def _pause(self, error: CoterieError) -> float:
+        """Keeps a program that waits for its cluster within a rate limit such as `ufw limit`."""
+        if error.code in ("notAllowed", "interrupted"):
+            return _REFUSED_SECONDS if error.code == "notAllowed" else 0
+        is_rejected = "Connection refused" in error.message
+        if error.code in _UNREACHED and not is_rejected and self._reached < len(_REACHED_SECONDS):
+            return _FAILED_SECONDS
+        self._reached = min(self._reached + 1, len(_REACHED_SECONDS))
+        if is_rejected and self._reached == len(_REACHED_SECONDS):
+            return _CYCLE_SECONDS - time.time() % _CYCLE_SECONDS
+        return _REACHED_SECONDS[self._reached - 1]
+
     def _outcome(self, action: Callable[[threading.Event], None], valid_seconds: float, watch: Watch) -> CoterieError | None:
         def attempt(run: _Run) -> CoterieError | None:
             failure, seconds = None, 0.0
             try:
                 action(run.stop)
-                seconds = valid_seconds
+                seconds, self._reached = valid_seconds, 0
             except CoterieError as error:
-                failure, seconds = error, {"notAllowed": _REFUSED_SECONDS, "interrupted": 0}.get(error.code, _FAILED_SECONDS)
+                failure, seconds = error, self._pause(error)
             finally:
                 run.valid_until = time.monotonic() + seconds
             return failure
