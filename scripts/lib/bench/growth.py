@@ -176,7 +176,7 @@ def replay(programs: Path) -> Iterator[Row]:
             client.run("queue", "purge", "filler")
         earlier = set((node.data / "snapshots").iterdir())
         yield from restart("a snapshot")
-        expect("whether the node has a new snapshot", bool(set((node.data / "snapshots").iterdir()) - earlier), True)
+        yield Limit("new snapshots of the node", len(set((node.data / "snapshots").iterdir()) - earlier), least=1)
 
 
 def event_watchers(programs: Path) -> Iterator[Row]:
