@@ -189,6 +189,7 @@ extension NodeCore {
             podNodes: podNodes, wantedPods: wantedPods, grace: options.silentNodeGrace,
             leases: leafLeases(of: job, pods: pods), places: names)
         if !names.isEmpty { placement.placesWithRoom = census?.placesWithRoom(for: id) ?? [] }
+        placement.addFaults(of: whole, pods: pods, among: census)
         return document.adding(placement.members)
     }
 

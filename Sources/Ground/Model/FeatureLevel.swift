@@ -93,6 +93,8 @@ public enum FeatureLevel {
 
     /// No leaf turns off the buffers of a command with a checkpoint, so the cache may reuse the results of such a job.
     public static let bufferedCheckpoints: Int = 8
+    /// Only a checkpoint with new content is progress, and a time limit after such progress uses no retry.
+    public static let checkpointProgress: Int = 8
     /// The values of a job's variables are stored sealed.
     public static let sealedVariables: Int = 8
     /// What a job's public document says about its sources quotes none of their standard error.

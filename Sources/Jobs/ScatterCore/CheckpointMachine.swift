@@ -62,6 +62,11 @@ public struct CheckpointMachine: Sendable {
     private var isLastUpload: Bool = false
     /// Whether the attempt continues from a version that ``StoredCheckpoint/followsOutput``.
     public private(set) var isShortened: Bool = false
+    /// The version that was stored when the attempt began.
+    private var basis: StoredCheckpoint?
+    private var commitsNewContent: Bool = false
+    /// Whether the attempt has committed content that its shard did not have before.
+    public private(set) var hasStoredNewContent: Bool = false
 
     /// - Parameter pace: a second, except in simulations.
     public init(shard: Int, run: Int, attempt: AttemptID, pod: String, pace: TimeSpan = .seconds(1)) {
@@ -96,7 +101,7 @@ public struct CheckpointMachine: Sendable {
     /// - Parameter isRestored: false if the stored version is lost, so that the command starts without it.
     public mutating func began(from stored: StoredCheckpoint?, isRestored: Bool = true, now: MonotonicTime) {
         guard stage == .opening else { return }
-        stage = .idle
+        (stage, basis) = (.idle, stored)
         report.basis = stored?.version ?? CheckpointVersion.absent
         isShortened = isRestored && stored?.followsOutput == true
         report.followsOutput = isShortened
@@ -203,6 +208,7 @@ public struct CheckpointMachine: Sendable {
             return .upload(CheckpointMark(shard: report.shard, version: report.version))
         case .uploaded(let file):
             (stage, mayHaveStored, report.problem) = (.committing, true, "")
+            commitsNewContent = file.isNew(after: basis)
             var commit: CheckpointReport = report
             commit.file = file
             return .send(commit)
@@ -222,6 +228,7 @@ public struct CheckpointMachine: Sendable {
             if sent == .announcing, hasNewFile { stage = .announced }
             if !report.warning.isEmpty { warnings.removeAll { [text = report.warning] in $0 == text } }
             if !warnings.isEmpty { owesReport = true }
+            if sent == .committing, commitsNewContent { hasStoredNewContent = true }
             return sent == .committing
         case .fenced:
             fencedAttempt = report.version.attempt

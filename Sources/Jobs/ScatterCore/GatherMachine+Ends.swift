@@ -110,7 +110,7 @@ extension GatherMachine {
         }
     }
 
-    private mutating func putBack(_ shard: Int, due: MonotonicTime) {
+    mutating func putBack(_ shard: Int, due: MonotonicTime) {
         shards[shard].state = .pending
         counts.running -= 1
         counts.pending += 1
@@ -127,7 +127,8 @@ extension GatherMachine {
         _ shard: Int, node: String, _ outcome: AttemptOutcome, standardError: String = ""
     ) {
         let failure: GatherFailure = record(
-            shard, node: node, error: outcome.text(given: standardError), standardError: standardError)
+            shard, node: node, error: outcome.text(given: standardError) + boundOnProgress(of: shard, after: outcome),
+            standardError: standardError)
         effects.append(.gaveUp(failure.caused(by: outcome.cause), outcome))
         settle(shard, as: outcome == .timedOut ? .timedOut : .failed)
         considerGivingUp()

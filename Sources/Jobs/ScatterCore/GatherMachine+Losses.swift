@@ -44,9 +44,6 @@ extension GatherMachine {
         if forgetsLosses { shards[shard].losses = 0 }
     }
 
-    /// A new checkpoint shows that the shard gets on, however often it has lost its leaf.
-    mutating func forgetLosses(of shard: Int) { (shards[shard].losses, shards[shard].stops) = (0, 0) }
-
     /// How many more losses the shard may have.
     func lossesLeft(of shard: Int) -> Int { options.lossLimit + options.retries - Int(shards[shard].losses) }
 
@@ -56,12 +53,13 @@ extension GatherMachine {
 
     /// Why the shard fails; nil if it may run again.
     func verdictOnLosses(of shard: Int) -> AttemptOutcome? {
+        let stall: String = options.boundsProgress && creditsProgress(of: shard) ? " without a new checkpoint" : ""
         if Int(shards[shard].stops) > options.stopLimit {
-            return .impossible("its leaf was told to stop \(shards[shard].stops) times")
+            return .impossible("its leaf was told to stop \(shards[shard].stops) times\(stall)")
         }
         guard lossesLeft(of: shard) < 0 else { return nil }
         let guess: String = options.separates ? ", at last without neighbours: it may exceed its node's memory" : ""
-        return .impossible("its leaf was lost \(shards[shard].losses) times\(guess)")
+        return .impossible("its leaf was lost \(shards[shard].losses) times\(stall)\(guess)")
     }
 
     /// Fails the shards whose last allowed attempt was lost together with the earlier root.

@@ -251,9 +251,10 @@ public struct GatherMachine: Sendable {
     }
 
     /// Records the end of an attempt. `bytes` is the length of its result, and `standardError` is the end of a failed
-    /// attempt's standard error.
+    /// attempt's standard error. See ``AttemptFacts/hasProgressed``.
     public mutating func ended(
-        _ id: AttemptID, _ outcome: AttemptOutcome, bytes: UInt64, standardError: String = "", now: MonotonicTime
+        _ id: AttemptID, _ outcome: AttemptOutcome, bytes: UInt64, standardError: String = "",
+        hasProgressed: Bool = false, now: MonotonicTime
     ) {
         guard state == .running else { return }
         started(id, now: now)
@@ -266,6 +267,8 @@ public struct GatherMachine: Sendable {
         shards[attempt.shard].copies -= 1
         switch outcome.verdict {
         case .done: accept(attempt, bytes: bytes, now: now)
+        case .retry where outcome == .timedOut && hasProgressed && creditsProgress(of: attempt.shard):
+            continueAfterTimeLimit(attempt, now: now)
         case .retry, .retryElsewhere, .final: fail(attempt, outcome, standardError: standardError, now: now)
         }
         finishIfDone()

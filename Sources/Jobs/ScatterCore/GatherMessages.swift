@@ -128,8 +128,8 @@ public enum GatherMessage: Hashable, Sendable {
     case leaving
     /// The leaf closes the connection because it hears nothing, and keeps its shard.
     case redialling
-    /// The cluster has committed a checkpoint of this attempt.
-    case checkpointStored(AttemptID)
+    /// The cluster has committed a checkpoint of this attempt. It is progress if the next attempt would begin further on.
+    case checkpointStored(AttemptID, isProgress: Bool = true)
 
     // Root to leaf.
     indirect case shard(ShardOrder)
@@ -196,7 +196,7 @@ public enum GatherMessage: Hashable, Sendable {
         case .watch: 59
         case .proceed: 60
         case .jobUpdated: 61
-        case .checkpointStored: 86
+        case .checkpointStored(_, let isProgress): isProgress ? 86 : 87
         case .inspection: 90
         case .direct: 91
         }
@@ -249,11 +249,12 @@ public enum GatherMessage: Hashable, Sendable {
             facts.encode(into: &w)
             guard let timing = facts.timing else { break }
             for value in [timing.startedAt, timing.storedCPU] { w.natural(value) }
-            if facts.isShortened { w.bool(true) }
+            if facts.isShortened || facts.hasProgressed { w.bool(facts.isShortened) }
+            if facts.hasProgressed { w.bool(true) }
         case .watch(let attempt, let limit):
             w.u64(attempt.number)
             w.natural(limit ?? 0)
-        case .queued(let attempt), .started(let attempt), .proceed(let attempt), .checkpointStored(let attempt):
+        case .queued(let attempt), .started(let attempt), .proceed(let attempt), .checkpointStored(let attempt, _):
             w.u64(attempt.number)
         case .onNode(let node): node.write(to: &w)
         case .offer(let attempt, let shard, let number):
@@ -310,6 +311,7 @@ public enum GatherMessage: Hashable, Sendable {
                     startedAt: try r.natural(max: 1 << 50), storedCPU: try r.natural(max: 1 << 44))
             }
             if !r.isAtEnd { facts.isShortened = try r.bool() }
+            if !r.isAtEnd { facts.hasProgressed = try r.bool() }
             return .finished(attempt, outcome, facts)
         case 59:
             let (attempt, limit) = (AttemptID(try r.u64()), try r.natural(max: 1 << 20))
@@ -317,6 +319,7 @@ public enum GatherMessage: Hashable, Sendable {
         case 60: return .proceed(AttemptID(try r.u64()))
         case 61: return .jobUpdated
         case 86: return .checkpointStored(AttemptID(try r.u64()))
+        case 87: return .checkpointStored(AttemptID(try r.u64()), isProgress: false)
         case 38:
             return .offer(
                 AttemptID(try r.u64()), shard: try r.natural(max: GatherProgress.shardLimit),

@@ -25,6 +25,8 @@ public struct GatherOptions: Hashable, Sendable {
     public var observesFitness: Bool = false
     /// Whether leaves and nodes can run a shard with fewer neighbours.
     public var separates: Bool = false
+    /// Whether the job has checkpoints, and the rules of ``FeatureLevel/checkpointProgress``.
+    public var boundsProgress: Bool = false
 
     // The following settings are not available to users. Tests use small values.
 
@@ -80,6 +82,7 @@ public struct GatherOptions: Hashable, Sendable {
     init(_ job: ScatterJob) {
         self.init(job.spec)
         cap = job.steering.cap
+        boundsProgress = job.spec.checkpoint != nil && job.createdAtLevel >= FeatureLevel.checkpointProgress
         // Only a leaf knows which limit its attempt has, and how long it takes to restore and store a checkpoint.
         if job.steering.hasNewTimeLimit || job.spec.checkpoint != nil { shardTimeout = nil }
     }

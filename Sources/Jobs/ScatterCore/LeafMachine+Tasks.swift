@@ -62,8 +62,8 @@ extension LeafMachine {
     }
 
     /// The cluster has committed a checkpoint of this attempt, which may be stopping and so be no task any more.
-    public mutating func checkpointStored(by attempt: AttemptID) {
-        if case .ready = phase { send(.checkpointStored(attempt)) }
+    public mutating func checkpointStored(by attempt: AttemptID, isProgress: Bool = true) {
+        if case .ready = phase { send(.checkpointStored(attempt, isProgress: isProgress)) }
     }
 
     // MARK: - Results

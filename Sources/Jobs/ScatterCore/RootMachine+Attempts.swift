@@ -16,6 +16,7 @@ extension RootMachine {
 
         let leaf: LeafID
         let node: String
+        let pod: String
         let shard: Int
         /// The attempt's number among those of its shard, from 1.
         let number: Int
@@ -75,6 +76,7 @@ extension RootMachine {
             return send(.cancel(old, grace: .zero), to: leaf)
         }
         plan.found(attemptOf: shard, number: number, forgetsLosses: forgetsLosses)
+        restarts.adopted(shard: shard, number: number, on: links[at].node)
         begin(grant, now: now)
         attempts[grant.attempt]?.isAdopted = true
         send(.adopted(old, as: grant.attempt), to: leaf)
@@ -105,9 +107,10 @@ extension RootMachine {
         plan.started(id, now: now)
     }
 
-    mutating func checkpointStored(by id: AttemptID, at leaf: LeafID) {
+    mutating func checkpointStored(by id: AttemptID, isProgress: Bool, at leaf: LeafID) {
         guard let attempt = attempts[id], attempt.leaf == leaf else { return }
         checkpointWriters[attempt.shard] = max(checkpointWriters[attempt.shard] ?? 0, attempt.number)
+        guard isProgress, plan.creditsProgress(of: attempt.shard) else { return }
         plan.forgetLosses(of: attempt.shard)
         notes.forgetLosses(of: attempt.shard)
     }
@@ -163,7 +166,8 @@ extension RootMachine {
         let bytes = UInt64(facts.outputBytes)
         record(.reported(id, outcome, bytes: bytes, standardError: standardError))
         review(now: now)
-        plan.ended(id, outcome, bytes: bytes, standardError: standardError, now: now)
+        plan.ended(
+            id, outcome, bytes: bytes, standardError: standardError, hasProgressed: facts.hasProgressed, now: now)
     }
 
     // MARK: - What the plan decides
@@ -190,6 +194,7 @@ extension RootMachine {
             noteEnd(ofShard: shard, state, now: now)
         case .setupFailed: if let failedSetup { fail(by: failedSetup, sparesRunning: true, now: now) }
         case .finished:
+            announceRemainingRestarts()
             sendNotes()
             effects.append(.endResults)
         }
@@ -198,12 +203,13 @@ extension RootMachine {
     private mutating func begin(_ grant: ShardGrant, now: MonotonicTime) {
         let at: Int? = position(of: grant.leaf)
         let node: String = at.map { links[$0].node } ?? ""
+        let pod: String = at.map { links[$0].pod } ?? ""
         attempts[grant.attempt] = Attempt(
-            leaf: grant.leaf, node: node, shard: grant.shard, number: grant.number,
+            leaf: grant.leaf, node: node, pod: pod, shard: grant.shard, number: grant.number,
             label: ShardResult.label(of: grant.shard, in: spec, grid: grid, beginning: []),
             stage: grant.isQueued ? .queued : .running, startedAt: now)
         guard !grant.isQueued else { return }
-        record(.began(grant, node: node, pod: at.map { links[$0].pod } ?? ""))
+        record(.began(grant, node: node, pod: pod))
         noteStart(of: grant.attempt, isHedge: grant.isHedge, now: now)
     }
 

@@ -11,6 +11,8 @@ import ScatterJobs
 struct AttemptNotes {
     struct Open {
         var attempt: SlowAttempt
+        /// See ``PendingRestarts/Loss/pod``.
+        var pod: String?
         var log: ShardActivity = .absent
     }
 
@@ -32,11 +34,16 @@ struct AttemptNotes {
         // If two roots have ended, a shard may have killed them. It would be among the first unfinished ones.
         precautions = job.epoch - job.history.epochBeforeRun > 2 ? 64 : 0
         run = job.createdAtLevel >= FeatureLevel.attemptHistory ? job.run : nil
+        let leaves = [Int: RunningShard](job.status.runningShards.map { ($0.shard, $0) }) { $1 }
         for attempt in job.history.attempts where attempt.run == job.run && !job.isSettled(attempt.shard) {
             slowShards.insert(attempt.shard)
-            if attempt.state == .running { open[attempt.id] = Open(attempt: attempt) }
+            guard attempt.state == .running else { continue }
+            let leaf: RunningShard? = leaves[attempt.shard]
+            open[attempt.id] = Open(attempt: attempt, pod: leaf?.node == attempt.node ? leaf?.pod : nil)
         }
     }
+
+    mutating func add(_ note: SlowAttempt) { unsent.append(note) }
 
     mutating func forgetLosses(of shard: Int) { for id in openIDs(of: shard) { open[id]?.attempt.tally.losses = 0 } }
 
@@ -90,7 +97,7 @@ extension RootMachine {
         for earlier in notes.openIDs(of: key.shard) where earlier.number < key.number && !isHedge && !isHeld(earlier) {
             let known: String = notes.open[earlier]?.attempt.error ?? ""
             let why: String = known.isEmpty ? "it was lost together with the job's root" : known
-            close(earlier, as: .lost, why, startsOver: true, now: now)
+            close(earlier, as: .lost, why, startsOver: true, mayReturn: true, now: now)
         }
         if notes.open[key] == nil { open(attempt, as: key, now: now) }
     }
@@ -159,7 +166,9 @@ extension RootMachine {
         let isOver: Bool = plan.shards[key.shard].state.isFinal
         notes.open[key]?.attempt.endsShard = isOver && outcome != nil && (state == .failed || state == .timedOut)
         let hasCopy: Bool = attempts.values.contains { $0.shard == key.shard && $0.stage == .running }
-        close(key, as: state, error, startsOver: state != .cancelled && !isOver && !hasCopy, now: now)
+        close(
+            key, as: state, error, startsOver: state != .cancelled && !isOver && !hasCopy,
+            mayReturn: state == .lost && outcome == nil && !attempt.isStopped, now: now)
     }
 
     /// Call this when a shard is final.
@@ -219,19 +228,22 @@ extension RootMachine {
     private mutating func open(_ attempt: Attempt, as key: SlowAttempt.ID, now: MonotonicTime) {
         var slow = SlowAttempt(key, node: attempt.node, startedAt: wallTime(attempt.startedAt))
         slow.tally = plan.tally(of: key.shard)
-        notes.open[key] = AttemptNotes.Open(attempt: slow)
+        notes.open[key] = AttemptNotes.Open(attempt: slow, pod: attempt.pod)
         notes.slowShards.insert(key.shard)
         notes.unsent.append(aged(slow, now: now))
     }
 
+    /// - Parameter mayReturn: whether a leaf may still have the attempt, so that the restart is only pending.
     private mutating func close(
-        _ key: SlowAttempt.ID, as state: SlowAttempt.State, _ error: String, startsOver: Bool, now: MonotonicTime
+        _ key: SlowAttempt.ID, as state: SlowAttempt.State, _ error: String, startsOver: Bool, mayReturn: Bool = false,
+        now: MonotonicTime
     ) {
         guard let known = notes.open.removeValue(forKey: key) else { return }
         var ended: SlowAttempt = aged(known.attempt, now: now)
-        (ended.state, ended.error, ended.startsOver) = (state, error, startsOver)
+        (ended.state, ended.error, ended.startsOver) = (state, error, startsOver && !mayReturn)
         ended.tally = plan.tally(of: key.shard)
         notes.unsent.append(ended)
+        if startsOver, mayReturn { restarts.add(ended, pod: known.pod, now: now) }
     }
 }
 

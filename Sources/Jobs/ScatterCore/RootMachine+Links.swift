@@ -37,7 +37,7 @@ extension RootMachine {
             links[at].announced.subtract(attempts)
             stopAwaiting(pod: links[at].pod, now: now)
             plan.returned(attempts, by: leaf, now: now)
-        case .checkpointStored(let attempt): checkpointStored(by: attempt, at: leaf)
+        case .checkpointStored(let id, let isProgress): checkpointStored(by: id, isProgress: isProgress, at: leaf)
         case .redialling: lose(leaf, isSilent: true, now: now)
         case .leaving:
             links[at].withheldAsks = 0

@@ -71,6 +71,7 @@ public struct RootMachine {
     /// The last failed attempt of each shard that is not settled yet.
     var lastFailures: [Int: FailedAttempt] = [:]
     var notes: AttemptNotes
+    var restarts: PendingRestarts
     /// By unfinished shard: the number of the latest attempt that has stored a checkpoint.
     var checkpointWriters: [Int: Int] = [:]
     /// The ``JobSteering/updates`` that the plan and the leaves know of.
@@ -99,6 +100,7 @@ public struct RootMachine {
         opensAt = now + (epoch - job.run > 1 ? RootMachine.adoptionTime : .zero)
         hasFiles = job.isOpen
         notes = AttemptNotes(job)
+        restarts = PendingRestarts(job, now: now)
         updates = job.steering.updates
         var plan = GatherMachine(claiming: job, elapsed: elapsed, observesFitness: settings.isPlacedByLeader, now: now)
         var lastLink: UInt64 = 0
@@ -216,7 +218,7 @@ public struct RootMachine {
     // MARK: - The placement of the job's pods
 
     private var needsPlacement: Bool {
-        silent.needsPlacement || plan.needsPlaces || !outages.isEmpty || !unsteady.isEmpty
+        silent.needsPlacement || plan.needsPlaces || !outages.isEmpty || !unsteady.isEmpty || !restarts.isEmpty
             || plan.state == .running && plan.review.needsPlacement
     }
 
@@ -226,6 +228,7 @@ public struct RootMachine {
         review(now: now)
         reviewOutages(placement, now: now)
         if let placement {
+            reviewRestarts(placement, now: now)
             silent.read(placement, outages, askedAt: since, machine: &plan, now: now)
             review(now: now)
             plan.read(places: placement.places, now: now)

@@ -69,6 +69,9 @@ public struct AttemptFacts: Hashable, Sendable {
     /// Whether the attempt continued from a checkpoint that ``StoredCheckpoint/followsOutput``. It travels only with ``timing``,
     /// and a head has it as its warning.
     public var isShortened: Bool = false
+    /// Whether an attempt that has timed out has stored a checkpoint with new content. It travels only with ``timing``,
+    /// and only to the root.
+    public var hasProgressed: Bool = false
 
     /// The notice that is appended to a command's standard error if its background processes were killed.
     /// Stored results are recognised by these words, so they must not change.

@@ -147,9 +147,14 @@ extension ScatterJob {
             notes.allSatisfy({ $0.run == run && $0.shard < shardCount && $0.number <= UInt32.max })
         else { return invalid("attempt") }
         var changed: AttemptHistory = history
+        // A restart is noted some time after its loss. The next attempt may have stored a checkpoint or succeeded by then.
+        var hadCheckpoint: [SlowAttempt.ID: Bool] = [:]
+        if createdAtLevel >= FeatureLevel.checkpointProgress, notes.contains(where: { $0.state == .lost }) {
+            for lost in history.attempts where lost.state == .lost { hadCheckpoint[lost.id] = lost.hasCheckpoint }
+        }
         let marked: [SlowAttempt] = notes.map {
             var note: SlowAttempt = $0
-            note.hasCheckpoint = checkpoints[note.shard]?.stored != nil
+            note.hasCheckpoint = hadCheckpoint[note.id] ?? (checkpoints[note.shard]?.stored != nil)
             return note
         }
         changed.take(marked, now: now, done: done, isOver: state.isTerminal)

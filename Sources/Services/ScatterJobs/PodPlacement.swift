@@ -16,6 +16,10 @@ public struct PodPlacement: Equatable, Sendable {
     public var places: [String]
     /// The places at which the job is not known to fail, and whose resources suffice for a leaf.
     public var placesWithRoom: [String]
+    /// By name, what is wrong with the nodes that have slow attempts of the job, such as `node b went down`.
+    public var nodeFaults: [String: String] = [:]
+    /// By name, the status messages of the pods that have failed or are being evicted.
+    public var podEnds: [String: String] = [:]
 
     public init(
         podNodes: [String: String], wantedPods: [String: String]?, grace: TimeSpan, leases: LeafLeases?,
@@ -38,20 +42,24 @@ public struct PodPlacement: Equatable, Sendable {
         if let leases { members.append(leases.member) }
         members.value("places", .strings(places))
         if placesWithRoom != places { members.value("placesWithRoom", .strings(placesWithRoom)) }
+        if !nodeFaults.isEmpty { members.value("nodeFaults", JSONValue(nodeFaults)) }
+        if !podEnds.isEmpty { members.value("podEnds", JSONValue(podEnds)) }
         return members
     }
 
     /// Members are missing if the job has no pods, or the node is of an earlier release. They count as empty.
     public init(inJob document: JSONValue) {
         self.init(
-            podNodes: PodPlacement.nodes(in: document["podNodes"]) ?? [:],
-            wantedPods: PodPlacement.nodes(in: document["wantedPods"]),
+            podNodes: PodPlacement.texts(in: document["podNodes"]) ?? [:],
+            wantedPods: PodPlacement.texts(in: document["wantedPods"]),
             grace: .milliseconds(document["graceMilliseconds"]?.intValue ?? 0), leases: LeafLeases(inJob: document),
             places: document["places"]?.arrayValue?.compactMap(\.stringValue) ?? [])
         placesWithRoom = document["placesWithRoom"]?.arrayValue?.compactMap(\.stringValue) ?? places
+        nodeFaults = PodPlacement.texts(in: document["nodeFaults"]) ?? [:]
+        podEnds = PodPlacement.texts(in: document["podEnds"]) ?? [:]
     }
 
-    private static func nodes(in object: JSONValue?) -> [String: String]? {
-        object?.objectValue?.reduce(into: [:]) { nodes, member in nodes[member.key] = member.value.stringValue }
+    private static func texts(in object: JSONValue?) -> [String: String]? {
+        object?.objectValue?.reduce(into: [:]) { texts, member in texts[member.key] = member.value.stringValue }
     }
 }

@@ -5,13 +5,13 @@ import ScatterJobs
 import Testing
 
 /// A job's record, and its current root.
-private final class Sweep {
+final class JobWithRoot {
     var jobs = ScatterJobMachine()
     var bench: RootBench
     var job: ScatterJob { jobs["j"] ?? .absent }
 
-    init(shards: Int = 1, level: Int = .max) {
-        let seed = ScatterJob.claimed(shards: shards)
+    init(shards: Int = 1, level: Int = .max, _ change: (inout ScatterGatherSpec) -> Void = { _ in }) {
+        let seed = ScatterJob.claimed(shards: shards, change)
         bench = RootBench(seed)
         var feed = ScatterJobCommand.Feed()
         (feed.opens, feed.isLast, feed.segments) = (true, true, seed.input)
@@ -47,16 +47,16 @@ private final class Sweep {
         return commands
     }
 
-    func start() throws -> ShardOrder {
+    func start(at leaf: LeafID? = nil) throws -> ShardOrder {
         let known = bench.orders.count
-        bench.say(.ask)
+        bench.say(.ask, from: leaf)
         // After a slow failure, a retry first gives other nodes a moment.
         if bench.orders.count == known {
             pass(seconds: 3)
             bench.change { $0.woke(now: $1) }
         }
         let order = try #require(bench.orders.dropFirst(known).first)
-        bench.say(.started(order.attempt))
+        bench.say(.started(order.attempt), from: leaf)
         return order
     }
 
@@ -77,7 +77,7 @@ private final class Sweep {
 
 @Suite struct AttemptHistoryTests {
     @Test func `quick attempts cost no command, whether they fail or not`() throws {
-        let sweep = Sweep()
+        let sweep = JobWithRoot()
         let first = try sweep.start()
         #expect(sweep.pass(seconds: 2) == 0)
         sweep.fail(first)
@@ -88,7 +88,7 @@ private final class Sweep {
 
     @Test(arguments: [(60, true), (700, false)])
     func `failed roots end a job only if they follow each other closely`(gap: Int, fails: Bool) throws {
-        let sweep = Sweep()
+        let sweep = JobWithRoot()
         _ = try sweep.start()
         for _ in 0..<6 where !sweep.job.state.isTerminal {
             sweep.pass(seconds: gap)
@@ -98,7 +98,7 @@ private final class Sweep {
     }
 
     @Test func `a new root continues the count of late failures`() throws {
-        let sweep = Sweep()
+        let sweep = JobWithRoot()
         for _ in 0..<4 {
             #expect(sweep.bench.commits.isEmpty)
             sweep.replaceRoot()
@@ -111,13 +111,13 @@ private final class Sweep {
     }
 
     @Test func `a job of an earlier level gets no notes`() throws {
-        let sweep = Sweep(level: 6)
+        let sweep = JobWithRoot(level: 6)
         _ = try sweep.start()
         #expect(sweep.pass(seconds: 10) == 0)
     }
 
     @Test func `a late crash keeps its cause and log, and the next root continues the numbers`() throws {
-        let sweep = Sweep()
+        let sweep = JobWithRoot()
         let first = try sweep.start()
         #expect(sweep.pass(seconds: 200) == 1)
         sweep.print("epoch 9\n", in: first)
@@ -136,7 +136,7 @@ private final class Sweep {
     }
 
     @Test func `an attempt whose leaf returns is not lost`() throws {
-        let sweep = Sweep()
+        let sweep = JobWithRoot()
         let order = try sweep.start()
         sweep.pass(seconds: 10)
         sweep.bench.change { $0.disconnected(sweep.bench.leaf, now: $1) }
@@ -152,7 +152,7 @@ private final class Sweep {
     }
 
     @Test func `a cancelled job is the cause, whatever its leaves report afterwards`() throws {
-        let sweep = Sweep()
+        let sweep = JobWithRoot()
         let order = try sweep.start()
         sweep.pass(seconds: 4)
         sweep.print("epoch 1\n", in: order)
@@ -165,7 +165,7 @@ private final class Sweep {
     }
 
     @Test func `the history is bounded, but keeps the numbers of unfinished shards`() {
-        let sweep = Sweep(shards: 150)
+        let sweep = JobWithRoot(shards: 150)
         for number in 1...8 {
             let notes = (0..<150).map { shard in
                 var note = SlowAttempt(.init(run: 0, shard: shard, number: number), node: "n", startedAt: 1)

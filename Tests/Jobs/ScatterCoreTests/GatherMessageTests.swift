@@ -19,7 +19,7 @@ import Wire
         .shardInput(AttemptID(6), [7]), .shardInputEnd(AttemptID(8)), .cancel(AttemptID(9), grace: .milliseconds(40)),
         .started(AttemptID(2)), .recall, .returned([AttemptID(3), AttemptID(5)]), .leaving, .redialling,
         .watch(AttemptID(2), crowdLimit: nil), .watch(AttemptID(2), crowdLimit: 8), .proceed(AttemptID(2)),
-        .jobUpdated, .checkpointStored(AttemptID(2)),
+        .jobUpdated, .checkpointStored(AttemptID(2)), .checkpointStored(AttemptID(2), isProgress: false),
         .finished(AttemptID(2), .crowdedOut(crowdLimit: 4), AttemptFacts()),
         .onNode(blob.holders[0]),
         .stop, .inputWanted(AttemptID(1), shard: 2), .storedOutput(AttemptID(3), [blob, blob]),

@@ -11,7 +11,8 @@ extension JobBench {
     /// Sends a report about shard 0. With a basis, it commits a new file.
     @discardableResult
     fileprivate mutating func report(
-        attempt: UInt64, serial: Int, run: Int = 0, origin: UInt64? = nil, basis: CheckpointVersion? = nil
+        attempt: UInt64, serial: Int, run: Int = 0, origin: UInt64? = nil, basis: CheckpointVersion? = nil,
+        content: UInt64 = 0
     ) -> CheckpointReport.Answer {
         var report = CheckpointReport()
         report.version = CheckpointVersion(run: run, attempt: attempt, serial: serial)
@@ -19,6 +20,7 @@ extension JobBench {
         if basis != nil {
             var file = StoredCheckpoint()
             (file.blobs, file.bytes) = ([blob()], 100 - CheckpointMark.size)
+            file.fingerprint = content
             report.file = file
         }
         return CheckpointReport.Answer(send(.checkpoint(report)))
@@ -75,6 +77,20 @@ extension JobBench {
         #expect(bench.send(.retry(retry)) == .done && (bench.stored != nil) == keeps)
         // The attempt of the earlier run may still be stopping.
         #expect(bench.report(attempt: 1, serial: 3, basis: CheckpointVersion.absent) == (keeps ? .accepted : .outdated))
+    }
+
+    @Test(arguments: [(3, 2, true), (1, 2, false), (2, 2, false), (3, 201, false)] as [(UInt64, Int, Bool)])
+    func onlyNewContentOfAnEarlyAttemptResetsTheLosses(content: UInt64, number: Int, resets: Bool) {
+        var bench = JobBench { $0.spec.checkpoint = "state" }
+        bench.send(.claim)
+        for serial in 1...2 {
+            bench.report(attempt: 1, serial: serial, basis: CheckpointVersion.absent, content: UInt64(serial))
+        }
+        var note = SlowAttempt(.init(run: 0, shard: 0, number: number), node: "n", startedAt: 1)
+        note.tally.losses = 3
+        bench.send(.noteAttempts(epoch: bench.job.epoch, [note]))
+        #expect(bench.report(attempt: 2, serial: 1, basis: bench.stored?.version, content: content) == .accepted)
+        #expect(bench.job.history.attempts.map(\.tally.losses) == [resets ? 0 : 3])
     }
 
     @Test func aMarkBelongsToOneJob() {

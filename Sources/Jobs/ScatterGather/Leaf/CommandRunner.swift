@@ -211,7 +211,10 @@ final class CommandRunner: ShardRunner {
         if case .exited(let code) = end.outcome, end.isOwn, spec.okExit.contains(code) { end.outcome = .exited(0) }
         if end.outcome == .exited(0), let why = end.lostResult { end.outcome = .impossible(why) }
         end.facts.isShortened = keeper?.isShortened ?? false
-        storeLastCheckpoint(hasResult: end.outcome == .exited(0)) { [self] in collectFiles(of: task, after: end) }
+        storeLastCheckpoint(hasResult: end.outcome == .exited(0)) { [self] in
+            end.facts.hasProgressed = end.outcome == .timedOut && keeper?.hasProgressed == true
+            collectFiles(of: task, after: end)
+        }
     }
 
     private func collectFiles(of task: ShardTask, after end: CommandProcess.End) {

@@ -272,7 +272,9 @@ public final class GatherLeaf: SuppliedContainer, ProgressSource {
             CheckpointPlace(path, in: workspace, scratch: options.scratch), of: job,
             backend: transport.backend(for: job.id), pod: options.name, scratch: options.scratch, loop: loop,
             report: report)
-        checkpoints.onStored = { [weak self] task in self?.change { $0.checkpointStored(by: task.attempt) } }
+        checkpoints.onStored = { [weak self] task, isProgress in
+            self?.change { $0.checkpointStored(by: task.attempt, isProgress: isProgress) }
+        }
         return checkpoints
     }
 

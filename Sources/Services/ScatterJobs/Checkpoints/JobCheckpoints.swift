@@ -108,6 +108,7 @@ public struct JobCheckpoints: TaggedRecord, Sendable {
         if var file = report.file, shards[at].stored?.version != report.version {
             (file.version, file.origin, file.storedAt) = (report.version, report.origin, now)
             file.followsOutput = false
+            file.rememberContents(upTo: shards[at].stored)
             shards[at].stored = file
         }
         if report.followsOutput, shards[at].stored?.origin == report.origin { shards[at].stored?.followsOutput = true }
@@ -147,11 +148,21 @@ extension ScatterJob {
         guard !checkpoints.excludes(CheckpointMark(shard: report.shard, version: report.version)) else {
             return .refused(.conflict, "\(subject) has a later attempt", hint: nil)
         }
+        if isProgress(report) { history.forgetLosses(of: report.shard) }
         checkpoints.take(report, now: now)
         guard report.file != nil else { return .done }
-        history.forgetLosses(of: report.shard)
         if report.version.run < checkpoints.recipeRun { superseded.insert(report.shard..<report.shard + 1) }
         return .done
+    }
+
+    /// Whether the report, which is not applied yet, commits a version that lets the next attempt begin further on.
+    private func isProgress(_ report: CheckpointReport) -> Bool {
+        guard let file = report.file else { return false }
+        guard createdAtLevel >= FeatureLevel.checkpointProgress else { return true }
+        return file.isNew(after: checkpoints[report.shard]?.stored) && (continuesAfterOutput || !report.followsOutput)
+            && !history.attempts.contains {
+                $0.shard == report.shard && $0.run == run && $0.number > StoredCheckpoint.progressAttempts
+            }
     }
 
     /// Keeps or drops the checkpoints after a retry. Returns the refusal if the retry had to say which, and does not.

@@ -31,6 +31,11 @@ public struct CheckpointVersion: TaggedRecord, Hashable, Comparable, Sendable {
 public struct StoredCheckpoint: TaggedRecord, Sendable {
     /// The list of blobs of a larger file would not fit into one log entry.
     public static let byteLimit: Int = 32 << 30
+    /// New content counts as progress only in so many attempts of a shard, because it may differ only by a timestamp. A
+    /// shard that is interrupted daily can run for half a year. A retry counts anew.
+    public static let progressAttempts: Int = 200
+    /// How many earlier contents are remembered, so that a program that alternates between a few makes no progress.
+    private static let rememberedContents: Int = 8
 
     public var blobs: [Blob] = []
     /// The size of the file.
@@ -43,6 +48,10 @@ public struct StoredCheckpoint: TaggedRecord, Sendable {
     public internal(set) var followsOutput: Bool = false
     /// On the log's clock.
     public internal(set) var storedAt: UInt64 = 0
+    /// A checksum of the content; 0 in a job below ``FeatureLevel/checkpointProgress``.
+    public var fingerprint: UInt64 = 0
+    /// The other fingerprints that the shard has stored, latest last.
+    private var earlierFingerprints: [UInt64] = []
 
     public init() {}
     public static var absent: StoredCheckpoint { StoredCheckpoint() }
@@ -55,6 +64,19 @@ public struct StoredCheckpoint: TaggedRecord, Sendable {
         field(5, &origin)
         field(6, &followsOutput)
         field(7, &storedAt)
+        field(8, &fingerprint)
+        field(9, &earlierFingerprints)
+    }
+
+    /// Whether the content is none that the shard had up to the version `stored`.
+    public func isNew(after stored: StoredCheckpoint?) -> Bool {
+        guard let stored, fingerprint != 0 else { return true }
+        return fingerprint != stored.fingerprint && !stored.earlierFingerprints.contains(fingerprint)
+    }
+
+    mutating func rememberContents(upTo stored: StoredCheckpoint?) {
+        let all: [UInt64] = stored.map { $0.earlierFingerprints + [$0.fingerprint] } ?? []
+        earlierFingerprints = all.filter { $0 != 0 && $0 != fingerprint }.suffix(StoredCheckpoint.rememberedContents)
     }
 
     var isValid: Bool {

@@ -17,7 +17,7 @@ final class LeafCheckpoints {
     let handle: JobHandle
     let pod: String
     let report: Report
-    var onStored: (ShardTask) -> Void = { _ in }
+    var onStored: (ShardTask, _ isProgress: Bool) -> Void = { _, _ in }
     /// Each warning costs a commit, so a leaf gives it once.
     fileprivate var warnings: Set<String> = []
     fileprivate let outputWarning: String
@@ -72,6 +72,13 @@ final class CheckpointKeeper {
     private var hasEnded: Bool = false
     private var afterEnd: [() -> Void] = []
     private var shard: Int { task.order.shard }
+    private var comparesContent: Bool { leaf.handle.job.createdAtLevel >= FeatureLevel.checkpointProgress }
+
+    /// Whether the next attempt would begin further on than this one. It does not if it must start over.
+    var hasProgressed: Bool {
+        comparesContent && machine.hasStoredNewContent
+            && (!machine.followsOutput || leaf.handle.job.continuesAfterOutput)
+    }
 
     init(for task: ShardTask, in leaf: LeafCheckpoints) {
         self.task = task
@@ -231,7 +238,7 @@ final class CheckpointKeeper {
             if case .failed(let why) = answer {
                 leaf.report("leaf: shard \(shard) cannot store its checkpoint: \(why)")
             }
-            if machine.answered(answer, now: loop.now) { leaf.onStored(task) }
+            if machine.answered(answer, now: loop.now) { leaf.onStored(task, hasProgressed || !comparesContent) }
         case .upload(let mark):
             guard let file = newest else { return machine.uploaded(.abandoned, now: loop.now) }
             let upload = CheckpointUpload(file: file, mark: mark, handle: leaf.handle) { [self] in

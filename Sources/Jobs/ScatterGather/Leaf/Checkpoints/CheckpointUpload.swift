@@ -23,13 +23,18 @@ struct CheckpointUpload {
         guard stored.bytes <= StoredCheckpoint.byteLimit else {
             return .failed("it is larger than \(StoredCheckpoint.byteLimit >> 30) GiB")
         }
+        var fingerprint = CheckpointFingerprint()
         var writes: FIFO<LoopFuture<Blob>> = FIFO()
         do throws(CoterieError) {
             for (position, offset) in stride(from: 0, to: stored.bytes, by: Blob.usualBytes).enumerated() {
                 let count: Int = min(Blob.usualBytes, stored.bytes - offset)
                 let head: [UInt8] = mark.encoded(forJob: handle.job.key, position: position)
-                let blob: [UInt8] = await handle.loop.blocking { [descriptor = file.descriptor] in
-                    head + (readChunk(descriptor, at: off_t(offset), limit: count) ?? [])
+                let blob: [UInt8]
+                (blob, fingerprint) = await handle.loop.blocking { [descriptor = file.descriptor, fingerprint] in
+                    let part: [UInt8] = readChunk(descriptor, at: off_t(offset), limit: count) ?? []
+                    var extended: CheckpointFingerprint = fingerprint
+                    extended.add(part[...])
+                    return (head + part, extended)
                 }
                 guard isWanted() else { return .abandoned }
                 guard blob.count == head.count + count else { return .failed("its file cannot be read") }
@@ -40,6 +45,7 @@ struct CheckpointUpload {
             }
             while let write = writes.popFirst() { stored.blobs.append(try await write.value()) }
         } catch { return isWanted() ? .failed("\(error)") : .abandoned }
+        if handle.job.createdAtLevel >= FeatureLevel.checkpointProgress { stored.fingerprint = fingerprint.value }
         return isWanted() ? .stored(stored) : .abandoned
     }
 
