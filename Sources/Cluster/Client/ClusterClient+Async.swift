@@ -14,6 +14,11 @@ extension ClusterClient {
         try await answer { self.query(query, deadline: deadline, then: $0) }
     }
 
+    @discardableResult
+    nonisolated(nonsending) package func awaitJob(_ id: String) async throws(CoterieError) -> JSONValue {
+        try await answer { self.awaitJob(id, then: $0) }
+    }
+
     /// Sends a command. If the cluster grants a job or lease while the task is being cancelled, the grant is given
     /// back. A command with an idempotency `key` is the exception: if the caller repeats it, it gets the same answer,
     /// so the grant must still be valid.

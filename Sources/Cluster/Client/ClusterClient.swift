@@ -68,17 +68,18 @@ public final class ClusterClient {
     /// answer in its place. Call it before the first request.
     public func stayWithGivenNodes() { book.isFixed = true }
 
-    /// Lets the requests of jobs that are under way wait for a lost network, instead of timing out. With `coversAll`, so
-    /// do all queries and commands without a deadline of their own. Has no effect on a client of a local socket.
+    /// Lets the requests of jobs that are under way wait for a lost network or leader, instead of timing out. With
+    /// `coversAll`, all queries and commands without a deadline of their own wait for the network.
     package func waitForNetwork(_ wait: NetworkWait, coversAll: Bool, report: @escaping (String) -> Void) {
-        guard !book.endpoints.contains(where: \.isUnix) else { return }
         engine.network = NetworkWatch(wait, coversAll: coversAll, of: engine, book: book, loop: loop, report: report)
     }
 
     package var hasLostNetwork: Bool { engine.network?.isLost ?? false }
 
-    /// When the client last waited for the network; zero if never, and nil if it does not wait for it.
-    package var lastOutage: MonotonicTime? { engine.network?.lastOutage }
+    /// When the client last waited for the network or a leader. If never: zero, or nil if it would not wait for the network.
+    package var lastOutage: MonotonicTime? {
+        engine.network.flatMap { $0.isLocal && $0.lastOutage == .zero ? nil : $0.lastOutage }
+    }
 
     package func renewKey(with renewal: KeyRenewal) { book.renewal = renewal }
 
@@ -103,16 +104,28 @@ public final class ClusterClient {
     public func query(
         _ query: Query, deadline: TimeSpan? = nil, then: @escaping (Result<JSONValue, CoterieError>) -> Void
     ) -> PendingRequest {
+        let isOfJob: Bool = if case .scatterRecord = query { true } else { false }
         let request: PendingRequest = engine.ask(.query(query.path), timeout: deadline ?? timeout) { [weak self] in
+            if isOfJob, case .success = $0 { self?.engine.network?.served() }
             guard case .failure(let error) = $0, error.code == .tooLarge, let self else {
                 return then(ClusterClient.document($0))
             }
             queryPages(of: query, refusal: error, deadline: deadline, then: then)
         }
         if let network = engine.network, deadline == nil {
-            let isOfJob: Bool = if case .scatterRecord = query { true } else { false }
-            if isOfJob || network.coversAll { network.cover(request) }
+            if isOfJob || network.coversAll { network.cover(request, with: isOfJob ? .ofJob : nil) }
         }
+        return request
+    }
+
+    /// Reads a job's document for a caller that waits for the job. The request outlasts an outage, even as the client's first.
+    @discardableResult
+    package func awaitJob(_ id: String, then: @escaping (Result<JSONValue, CoterieError>) -> Void) -> PendingRequest {
+        let request: PendingRequest = query(.gather(id)) { [weak self] in
+            if case .success = $0 { self?.engine.network?.served() }
+            then($0)
+        }
+        engine.network?.cover(request, with: .ofWaitForJob)
         return request
     }
 
@@ -138,7 +151,7 @@ public final class ClusterClient {
         if let network = engine.network, deadline == nil {
             // A command that creates a job has no key yet.
             let isOfJob: Bool = if case .scatter(let scatter) = command { scatter.key != 0 } else { false }
-            if isOfJob || network.coversAll { network.cover(request) }
+            if isOfJob || network.coversAll { network.cover(request, with: isOfJob ? .ofJob : nil) }
         }
         if endsSessionWithNextCommand, case .command(_, let ticket) = request.kind {
             endsSessionWithNextCommand = false

@@ -2,6 +2,8 @@
 // cluster has answered before, and now nothing answers at all. A refused connection is an answer: the host is there, and
 // its node is not. Pure: the caller ticks once a second while requests wait. Time in which the process stands still thus
 // does not count.
+//
+// The requests of a job wait just as long for a cluster that answers and has no leader.
 import Model
 
 package struct NetworkWait {
@@ -15,6 +17,10 @@ package struct NetworkWait {
         /// Keep the waiting requests from timing out.
         case extendDeadlines
         case giveUp
+        /// Tell the user that the cluster has no leader. Comes once in each outage.
+        case reportNoLeader
+        /// Keep the requests of jobs from timing out, for at most this long.
+        case awaitLeader(TimeSpan)
     }
 
     private static let reconnectSeconds: Int64 = 7
@@ -23,6 +29,7 @@ package struct NetworkWait {
     package let limit: TimeSpan
     private var silentSeconds: Int64 = 0
     private var refusedSeconds: Int64 = 0
+    private var leaderlessSeconds: Int64 = 0
 
     package init(limit: TimeSpan = Limits.networkWait) { self.limit = limit }
 
@@ -31,6 +38,17 @@ package struct NetworkWait {
     package mutating func heard() {
         silentSeconds = 0
         refusedSeconds = 0
+    }
+
+    /// A request that needs a leader has been answered.
+    package mutating func served() { leaderlessSeconds = 0 }
+
+    /// Call this beside ``tick(isRefused:)`` while nodes refuse the request of a job for lack of a leader.
+    package mutating func tickWithoutLeader() -> [Action] {
+        leaderlessSeconds += 1
+        let left: TimeSpan = limit - .seconds(leaderlessSeconds)
+        guard left > .zero else { return [] }
+        return (leaderlessSeconds == NetworkWait.lossSeconds ? [.reportNoLeader] : []) + [.awaitLeader(left)]
     }
 
     package mutating func tick(isRefused: Bool = false) -> [Action] {

@@ -115,10 +115,15 @@ public struct ShardActivity: TaggedRecord, Hashable, Sendable {
         field(7, &standardError)
     }
 
+    /// Whether its leaf has not answered, as on a host that is down, so that it is only presumed to run. A leaf reports at
+    /// least a millisecond.
+    public var isSilent: Bool { milliseconds == 0 }
+    public var state: String { isSilent ? "silent" : "running" }
+
     /// The attempt in the JSON form of `gather shards --running --json` and the HTTP API.
     public var document: JSONValue {
         [
-            "shard": JSONValue(shard), "state": "running", "attempt": JSONValue(attempt), "node": .string(node),
+            "shard": JSONValue(shard), "state": .string(state), "attempt": JSONValue(attempt), "node": .string(node),
             "input": .string(label), "milliseconds": JSONValue(milliseconds), "outputBytes": JSONValue(output.total),
             "stderrBytes": JSONValue(standardError.total),
         ]

@@ -145,7 +145,7 @@ extension Cluster {
     /// Finds a job that any client has submitted. Throws `notFound` if there is none.
     public nonisolated func gather(_ id: String) async throws -> Gather {
         let gather = Gather(id: id, warnings: [], cluster: self)
-        _ = try await gather.status()
+        try await gather.withHandle(waits: true) { _, _ in }
         return gather
     }
 }

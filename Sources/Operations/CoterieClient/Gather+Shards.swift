@@ -14,6 +14,9 @@ public struct RunningAttempt: Hashable, Sendable {
     /// The shard's argument, file or parameters.
     public var input: String
     public var duration: Duration
+
+    /// Whether its leaf does not answer, as on a host that is down. The ``duration`` is then zero.
+    public var isSilent: Bool { duration == .zero }
 }
 
 /// A piece of a shard's output, which may end in the middle of a line.
@@ -51,7 +54,7 @@ extension Gather {
     public func logs(shard: Int? = nil, follow: Bool = false, receive: @escaping @Sendable (ShardLog) -> Void)
         async throws
     {
-        try await withHandle { handle, api in
+        try await withHandle(waits: follow) { handle, api in
             try await JobLog(api, handle, shard: shard).read(follows: follow) { chunk in
                 guard !chunk.bytes.isEmpty, let stream = ShardLog.Stream(rawValue: chunk.stream.rawValue) else {
                     return

@@ -31,7 +31,7 @@ public struct Gather: Sendable, Identifiable {
 
     /// Waits for the job's end, whether it succeeds or not. Warnings about checkpoints go to standard error meanwhile.
     public func wait() async throws -> GatherStatus {
-        try await withHandle { handle, _ in
+        try await withHandle(waits: true) { handle, _ in
             let warnings = JobWarnings(following: handle, onWarning: warn)
             while !handle.job.state.isTerminal { try await handle.nextChange() }
             warnings.warnOfCheckpoints()
@@ -50,7 +50,7 @@ public struct Gather: Sendable, Identifiable {
 
     /// Like ``output()``, but passes warnings to `onWarning`.
     public func output(onWarning: @escaping @Sendable (String) -> Void) async throws -> [UInt8] {
-        try await withHandle { handle, _ in
+        try await withHandle(waits: true) { handle, _ in
             let warnings = JobWarnings(following: handle, onWarning: onWarning)
             defer { warnings.warnOfCheckpoints() }
             let reading = ResultReading(handle)
@@ -73,7 +73,7 @@ public struct Gather: Sendable, Identifiable {
     /// same name, or if a file would replace an input that was edited after its upload, but writes the files of the
     /// finished shards first. It warns on standard error if shards are missing, or if the directory contains other files.
     public func saveFiles(to directory: String) async throws {
-        try await withHandle { handle, _ in
+        try await withHandle(waits: true) { handle, _ in
             let warnings = JobWarnings(following: handle, onWarning: warn)
             try await ResultReading(handle).installFiles(in: OutputFolder(path: directory), onWarning: warnings.warn)
         }
@@ -124,12 +124,14 @@ public struct Gather: Sendable, Identifiable {
         try await withHandle { handle, _ in handle.job.spec }
     }
 
+    /// - Parameter waits: whether the caller waits for the job, and so also for a cluster in an outage.
     func withHandle<Value: Sendable>(
-        _ body: @escaping @Sendable (JobHandle, ClusterAPI) async throws -> Value
+        waits: Bool = false, _ body: @escaping @Sendable (JobHandle, ClusterAPI) async throws -> Value
     ) async throws -> Value {
         let scope = JobScope()
         return try await cluster.operations.run(in: scope) { api in
             defer { scope.close() }
+            if waits { try await cluster.operations.client.awaitJob(id) }
             return try await body(scope.open(id, api), api)
         }
     }

@@ -74,6 +74,7 @@ private final class Iteration: @unchecked Sendable {
             guard !hasEnded else { return nil }
             hasEnded = true
             defer { if hasEnded { scope.close() } }
+            if reading == nil { try await gather.cluster.operations.client.awaitJob(gather.id) }
             let handle = try await scope.open(gather.id, api)
             if reading == nil {
                 warnings = JobWarnings(following: handle, onWarning: gather.warn)

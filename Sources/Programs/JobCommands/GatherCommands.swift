@@ -74,12 +74,12 @@ private func follow(_ id: String, _ client: ClusterClient, _ loop: EventLoop, on
     async throws -> JSONValue
 {
     let path: Query = .gather(id)
-    var last = try await client.query(path)
+    var last = try await client.awaitJob(id)
     onChange(last)
-    // A watch may be silent for long, so only a request shows that the network is lost.
+    // A watch may be silent for long, so only a request shows that the network or the leader is lost.
     let heartbeat = LoopTimer(loop: loop)
     defer { heartbeat.close() }
-    heartbeat.start(every: .seconds(3)) { if !client.hasWaited(.zero) { client.query(.version) { _ in } } }
+    heartbeat.start(every: .seconds(3)) { if !client.hasWaited(.zero) { client.awaitJob(id) { _ in } } }
     while !GatherText.isOver(last) {
         let end: CoterieError? = await withCheckedContinuation {
             (continuation: CheckedContinuation<CoterieError?, Never>) in
@@ -101,10 +101,10 @@ private func follow(_ id: String, _ client: ClusterClient, _ loop: EventLoop, on
                 })
             handle?.onMissed(writeWarning)
         }
-        if let end, end.code != .unavailable { throw end }
+        if let end, !end.isTransient { throw end }
         if !GatherText.isOver(last) {
             await loop.sleep(.milliseconds(100))
-            last = try await client.query(path)
+            last = try await client.awaitJob(id)
         }
     }
     return last

@@ -45,7 +45,7 @@ package struct GatherLogs: ParsableCommand {
     }
 
     private func run(_ client: ClusterClient, _ loop: EventLoop) async throws {
-        let gather: JSONValue = try await client.query(.gather(id))
+        let gather: JSONValue = try await follow ? client.awaitJob(id) : client.query(.gather(id))
         let isPlain: Bool = shard == nil && !follow
         if !pods, !isPlain || gather["durable"] != nil {
             do throws(CoterieError) {

@@ -64,6 +64,7 @@ package struct GatherRetry: ParsableCommand {
             let api = ClusterAPI(client, loop)
             var display = try JobDisplay(command.output, client: client, loop: loop)
             display.cancelsOnSignal = true
+            if !command.detach { try await client.awaitJob(command.id) }
             let handle = try await api.storedJob(command.id)
             defer { handle.close() }
             // Refuse if the job has succeeded but its stored results are incomplete or unreliable: no shard would run,
@@ -106,6 +107,7 @@ package struct GatherAttach: ParsableCommand {
         try Invocation.withClientAndLoop(waitsForNetwork: true) { client, loop in
             var display = try JobDisplay(output.value, client: client, loop: loop)
             display.resumes = true
+            try await client.awaitJob(id)
             try await JobFollower(display).show(ClusterAPI(client, loop).storedJob(id))
         }
     }
@@ -161,6 +163,7 @@ package struct GatherResult: ParsableCommand {
 
     private func run(_ client: ClusterClient, _ loop: EventLoop) async throws {
         let api = ClusterAPI(client, loop)
+        if !partial, shard == nil, !failed, !checkpoints { try await client.awaitJob(id) }
         let handle: JobHandle = try await api.storedJob(id)
         defer { handle.close() }
         if failed, let directory = output.out { return try await saveFailedFiles(of: handle, below: directory) }
@@ -244,17 +247,17 @@ package struct GatherShards: ParsableCommand {
             ])
         let entries: [Int: ShardCheckpoint] = Dictionary((checkpoints?.shards ?? []).map { ($0.shard, $0) }) { $1 }
         for attempt in running {
-            // The running time is 0 if the attempt's leaf has not answered, so show it as unknown. The shard is then
-            // only presumed to be running.
-            let isKnown: Bool = attempt.milliseconds > 0
-            let time: String = isKnown ? age(milliseconds: Int64(attempt.milliseconds)) : "-"
+            let time: String = attempt.isSilent ? "-" : age(milliseconds: Int64(attempt.milliseconds))
             table.add(
-                ["\(attempt.shard)", "running", attempt.node, "\(attempt.attempt)", time]
+                ["\(attempt.shard)", attempt.state, attempt.node, "\(attempt.attempt)", time]
                     + (checkpoints?.cells(of: entries[attempt.shard]) ?? []) + [attempt.label])
         }
         var members: JSONMembers = .pairs(["shards": .array(running.map(\.document))])
         members.value("checkpoints", checkpoints.map { .array($0.documents) })
         Invocation.show(.object(members)) { _ in table.text() }
+        for node in Set(running.filter(\.isSilent).map(\.node)).sorted() where !Invocation.options.json {
+            writeError("coterie: a leaf on node \(node) does not answer; see: coterie members")
+        }
     }
 
     package func run() throws {

@@ -38,7 +38,7 @@ def connect(
 
     `ssh://[USER@]HOST[:PORT][/NAME]` is the cluster of `up --hosts` that the account runs on that host, through the user's `ssh`.
     `ca` is the file with the cluster's certificate authority. A request fails if no node has served it for `timeout` seconds.
-    By default that is 30 s, but work that is under way waits for up to an hour if the network is lost.
+    By default that is 30 s, but work that is under way waits for up to an hour if the network or the leader is lost.
     """
     transport = Transport(_discovery.find(cluster, token, ca), timeout)
     try:
@@ -202,7 +202,7 @@ class Cluster(Submitter, Maps):
     def job(self, id: str) -> Job:
         """A job that exists, whoever started it."""
         job = Job(self._transport, id)
-        job.status()
+        job._status(self._transport.patient())
         return job
 
     def queue(self, name: str) -> Queue:

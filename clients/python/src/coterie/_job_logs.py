@@ -16,6 +16,11 @@ class RunningShard:
     label: str
     seconds: float
 
+    @property
+    def is_silent(self) -> bool:
+        """Whether its leaf does not answer, as on a host that is down. `seconds` is then 0."""
+        return self.seconds == 0
+
 
 @dataclass(frozen=True)
 class PastAttempt:

@@ -391,6 +391,10 @@ class Transport:
                     shared.is_offline = True
             if is_new:
                 log.warning("coterie: waiting up to an hour for the network: %s", textwrap.shorten(self._outage(failures).message, 200))
+        elif failures.lacks_leader:
+            if now - failures.since >= _QUIET_SECONDS and now >= shared.reminder_due:
+                shared.reminder_due = now + _REMINDER_SECONDS
+                log.warning("coterie: waiting up to an hour for the cluster: %s", self._outage(failures))
         elif failures.spent is not None and _QUIET_SECONDS <= failures.spent < limit and now >= shared.reminder_due:
             shared.reminder_due = now + _REMINDER_SECONDS
             log.warning("coterie: waiting up to %.0f s more for the cluster: %s", limit - failures.spent, self._outage(failures))

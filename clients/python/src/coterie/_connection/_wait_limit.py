@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from .._errors import CoterieError
 from ._watch import STEP_SECONDS
 
-#: How long a client with work under way waits for a lost network.
+#: How long a client with work under way waits for a lost network or leader.
 OFFLINE_SECONDS = 3600.0
 GRACE_SECONDS = 2.0
 #: A node may hold a request until the deadline, and its answer must still arrive.
@@ -66,6 +66,7 @@ class Failures:
     """The failures of one request since it last made progress.
 
     They may last for `timeout` seconds. With `waits_offline`, the time in which no address gives any answer does not count.
+    Neither does the time in which the cluster has no leader.
     """
 
     def __init__(self, timeout: float, waits_offline: bool) -> None:
@@ -75,6 +76,8 @@ class Failures:
         self._silent: set[str] = set()
         #: When the first failure came, the first that counts towards `timeout`, and the loss of the network.
         self.since = self._counted_since = self._offline_since = math.inf
+        self._leaderless_since = math.inf
+        self.lacks_leader = False
         self.is_offline = self.has_tried_all = self.is_final = False
         #: The part of `timeout` that is used up. None while the network may be lost.
         self.spent: float | None = None
@@ -89,9 +92,13 @@ class Failures:
             self._silent = set()
         self.is_offline = self._silent >= everywhere
         self.has_tried_all = self.is_offline or self.by_url.keys() >= everywhere
+        self.lacks_leader = self._waits_offline and any(error.code == "noLeader" for error in self.by_url.values())
         if self.is_offline:
             self._counted_since, self._offline_since = math.inf, min(self._offline_since, now)
             self.spent, self.is_final = None, now - self._offline_since >= OFFLINE_SECONDS
+        elif self.lacks_leader:
+            self._counted_since, self._offline_since, self._leaderless_since = math.inf, math.inf, min(self._leaderless_since, now)
+            self.spent, self.is_final = None, now - self._leaderless_since >= OFFLINE_SECONDS
         elif self._silent:
             self.spent, self.is_final = None, False
         else:
