@@ -106,7 +106,7 @@ extension NodeCore {
             let keys = keyRegister.revision > 0 ? keyRegister : options.keys
             return .success(keys?.document ?? ["keys": []])
         case .problems, .metrics, .snapshot, .snapshotPiece, .tubeUse, .reservations, .attempts, .ownArchive, .ownPod,
-            .ownHeartbeat, .notice, .ownTraffic, .traffic, .ownFlow, .flows, .storedLogs:
+            .ownHeartbeat, .ownUnkillable, .notice, .ownTraffic, .traffic, .ownFlow, .flows, .storedLogs:
             return .failure(CoterieError(.badInput, "\(query.path) is served by the driver"))
         case .usage, .queueHistory, .runningErrors, .shardTimings:
             return .failure(CoterieError(.badInput, "\(query.path) is measured by the driver"))

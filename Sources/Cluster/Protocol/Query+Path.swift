@@ -66,6 +66,7 @@ extension Query {
         case .ownArchive(let digest): join("own-archive", digest)
         case .ownPod: "own-pod"
         case .ownHeartbeat: "own-heartbeat"
+        case .ownUnkillable(let container): join("own-unkillable", container)
         case .notice(let container, let kind, let text):
             join("own-pod", kind.pathSegment, container, text.isEmpty ? nil : text)
         case .ownTraffic(let traffic): join("own-traffic", String(decoding: traffic.document.utf8, as: UTF8.self))
@@ -166,6 +167,7 @@ extension Query {
                 UInt32(rest[2]).map { .scatterRecord(name, segments: Int(segments), batches: Int($0)) }
             }
         case ("own-archive", 1): .ownArchive(digest: name)
+        case ("own-unkillable", 1): .ownUnkillable(container: name)
         case ("own-pod", 2...3):
             ContainerNotice.Kind.reported.first { $0.pathSegment == name }
                 .map { .notice(container: rest[1], $0, text: rest.count == 3 ? rest[2] : "") }

@@ -96,6 +96,8 @@ public enum Query: Hashable, Sendable {
     case ownPod
     /// Like `ownPod`, but also shows that the calling root or leaf of a scatter job is not stuck.
     case ownHeartbeat
+    /// Like `ownPod`, but also reports that the container has a process which SIGKILL does not end.
+    case ownUnkillable(container: String)
     /// Like `ownPod`, but also reports a notice that a container's work does not progress. An empty `text` withdraws
     /// the notice of this kind.
     case notice(container: String, ContainerNotice.Kind, text: String)
@@ -151,7 +153,8 @@ extension Query {
     /// The switch has no default, so that a query without a permission does not compile.
     public var permission: Permission {
         switch self {
-        case .version, .leader, .ownPod, .ownHeartbeat, .notice, .ownTraffic, .ownFlow, .ownArchive: .anybody
+        case .version, .leader, .ownPod, .ownHeartbeat, .ownUnkillable, .notice, .ownTraffic, .ownFlow, .ownArchive:
+            .anybody
         // The list of problems needs little permission, because it shows a client only the problems of objects that the
         // client may read.
         case .members, .problems: .claim(.members)

@@ -36,6 +36,8 @@ public protocol GatherTransport: AnyObject {
     func gather(_ id: String, then: @escaping (Result<JSONValue, CoterieError>) -> Void)
     /// At least those members of the document that one leaf needs: the job's state, and the leaf's lease.
     func leaf(_ pod: String, of id: String, then: @escaping (Result<JSONValue, CoterieError>) -> Void)
+    /// Tells this pod's node that the container has a process which SIGKILL does not end.
+    func reportUnkillable(then: @escaping (CoterieError?) -> Void)
     /// Access to the record and the data of a job.
     func backend(for id: String) -> any ScatterBackend
     /// Stops listening.
@@ -139,6 +141,13 @@ public final class ClusterGatherTransport: GatherTransport {
 
     public func leaf(_ pod: String, of id: String, then: @escaping (Result<JSONValue, CoterieError>) -> Void) {
         client.query(.leaf(pod, gather: id)) { then($0) }
+    }
+
+    public func reportUnkillable(then: @escaping (CoterieError?) -> Void) {
+        let container: String = environmentVariable("COTERIE_CONTAINER") ?? "leaf"
+        client.query(.ownUnkillable(container: container), deadline: .seconds(5)) { answer in
+            if case .failure(let error) = answer { then(error) } else { then(nil) }
+        }
     }
 
     public func close() {

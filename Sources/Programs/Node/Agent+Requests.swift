@@ -63,6 +63,8 @@ extension Agent {
         case .ownArchive(let digest): return respond(self.ownArchive(digest, of: authority))
         case .ownPod: return respond(self.ownPod(of: authority))
         case .ownHeartbeat: return respond(self.ownPod(of: authority, note: self.pods.noteHeartbeat))
+        case .ownUnkillable(let container):
+            return respond(self.ownPod(of: authority) { self.pods.noteUnkillable(in: $0, container: container) })
         case .notice(let container, let kind, let text):
             return respond(
                 self.ownPod(of: authority) { self.pods.note(kind, of: $0, container: container, text: text) })

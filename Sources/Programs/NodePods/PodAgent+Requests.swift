@@ -41,6 +41,10 @@ extension PodAgent {
         if let key = machine.latestRun(of: pod) { input(.heartbeat(key)) }
     }
 
+    package func noteUnkillable(in pod: String, container: String) {
+        if let key = latestRun(of: pod) { runtime?.noteUnkillable(key: key, container: container) }
+    }
+
     package func watchSilence(_ rules: SilenceRules) { input(.watchSilence(rules)) }
 
     /// Reports the pods whose containers have recovered.

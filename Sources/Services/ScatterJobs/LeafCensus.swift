@@ -202,7 +202,7 @@ public struct LeafCensus: Sendable {
             takesTurns && !pod.deleting && (pod.isTurnedAway || !scheduling.blockers(ofPods: [pod.name]).isEmpty)
         if let job, cannotStart { jobs[job].avoided.insert(node) }
         guard !pod.status.phase.isTerminal else { return }
-        let requests: ResourceAmounts = pod.spec.requests
+        let requests: ResourceAmounts = pod.heldResources
         places.take(at: node, for: pod.deleting ? nil : job.map { jobs[$0].record.owner })
         room.take(requests, at: node)
         if case .gather = pod.owner, pod.shouldStop { return }

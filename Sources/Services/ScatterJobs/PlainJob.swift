@@ -12,6 +12,10 @@ extension ScatterJob {
         }
     }
 
+    /// Whether the job is new enough for ``refusal(byIsolationOf:)``. Pods that need a sandbox may have waited for the
+    /// result of a node's test.
+    func mayBeRefused(with pods: [PodRecord]) -> Bool { pods.allSatisfy { $0.isUnbound && !$0.spec.isOfPlainJob } }
+
     /// The end of a new job if only their ``NodeIsolation`` keeps nodes from taking it, and no other node suits it, not even
     /// one that is down or is still testing its sandbox. A job that has begun waits instead.
     func refusal(byIsolationOf nodes: [ScatterNode]) -> JobEnd? {

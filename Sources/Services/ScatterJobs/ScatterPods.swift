@@ -120,7 +120,7 @@ public struct ScatterPods: Sendable {
             let awaitsImage: Bool = jobs[id]?.awaitsImage ?? false
             if isRunning, let job = jobs[id], let action = ImageChoice.action(for: job, among: allotment.census.nodes) {
                 planned = [.job(ScatterJobCommand(id, key: job.key, action))]
-            } else if isRunning, pods.isEmpty, inherited?.contains(id) == false, let job = jobs[id],
+            } else if isRunning, inherited?.contains(id) == false, let job = jobs[id], job.mayBeRefused(with: pods),
                 let end = job.refusal(byIsolationOf: allotment.census.nodes)
             {
                 planned = [.job(ScatterJobCommand(id, key: job.key, .finish(epoch: job.epoch, end)))]
@@ -230,6 +230,7 @@ public struct ScatterPods: Sendable {
             name == nil
                 || nodes.contains {
                     $0.view.name == name && $0.isPresent && !$0.view.isCordoned && $0.view.ailment == nil
+                        && $0.view.isolation.admits(leaf)
                 }
         }
         // After a retry with other resource limits, node selector or login, leaves with the old settings may still
@@ -245,7 +246,8 @@ public struct ScatterPods: Sendable {
         let misplaced: [PodRecord] = pods.filter {
             !better.isEmpty && $0.name == root.name && $0.node.map(better.contains) == false
         }
-        let unwanted: Set<UInt64> = unwanted.union((outdated + misplaced).map(\.uid))
+        let unwanted: Set<UInt64> = unwanted.union(
+            (outdated + misplaced + job.unkillableLeaves(among: pods)).map(\.uid))
         if outdated.isEmpty, !awaitsNode, !awaitsDirectory, let end = UnenforcedLimits(pods, leaf: leaf, nodes).end {
             return [.job(ScatterJobCommand(job.id, key: job.key, .finish(epoch: job.epoch, end)))]
         }
@@ -281,6 +283,8 @@ public struct ScatterPods: Sendable {
                 if job.spec.here == nil, let ended = nodes.first(where: { $0.view.id == node && $0.hasEnded }) {
                     steps.append(.job(ScatterJobCommand(job.id, key: job.key, .nodeEnded(ended.view.name))))
                 }
+                steps.append(.pods(.report([gone])))
+            } else if let gone = job.replacement(ofUnkillableRoot: pod) {
                 steps.append(.pods(.report([gone])))
             }
         } else {

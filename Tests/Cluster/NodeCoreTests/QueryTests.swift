@@ -29,7 +29,7 @@ import Testing
         "own-pod/shipping/logs/refused": .notice(container: "logs", .cannotShip, text: "refused"),
         "own-pod/shipping/logs": .notice(container: "logs", .cannotShip, text: ""),
         "own-pod/lost-logs/logs": .notice(container: "logs", .lostLines, text: ""),
-        "own-heartbeat": .ownHeartbeat,
+        "own-heartbeat": .ownHeartbeat, "own-unkillable/leaf": .ownUnkillable(container: "leaf"),
         "own-pod": .ownPod, "stored-logs?pod=a%2Fb&limit=1": .storedLogs(parameters: "pod=a%2Fb&limit=1"),
         "events?after=4&follow=1": .events(after: 4, follows: true), "logs/p": .podLog(PodLogQuery(pod: "p")),
         "logs/p?container=c&follow=1&tail=5&since=2026-01-02T03:04:05.000000000Z": .podLog(

@@ -122,6 +122,8 @@ final class GatherCluster {
             }
         }
 
+        func reportUnkillable(then: @escaping (CoterieError?) -> Void) { then(nil) }
+
         func backend(for id: String) -> any ScatterBackend { cluster.backend }
 
         func close() { for name in mine { cluster.listeners[name] = nil } }

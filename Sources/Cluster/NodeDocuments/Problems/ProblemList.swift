@@ -41,6 +41,7 @@ struct ProblemList {
     var workerProblems: [Problem] = []
     var tunnels: [TunnelFault] = []
     var jobWatch: JobWatch = JobWatch()
+    var nodeName: (NodeID) -> String = { "\($0)" }
     var showsStandardError: (ScatterJob) -> Bool = { _ in true }
 
     /// `{"total","items":[…],"notices":{"total","items":[…]}}`. Notices are counted separately, because monitoring
@@ -49,7 +50,7 @@ struct ProblemList {
         let fromState: [Problem] = [
             refusedLogins, nodeProblems.map(explainedByTunnels), claimProblems, copyProblems, rolloutProblems,
             workloadProblems, serviceProblems, scatterProblems,
-            queueProblems, strandedLogs, skippedRuns, workerProblems,
+            queueProblems, strandedLogs, skippedRuns, workerProblems, unkillablePods,
         ].flatMap { $0 }
         let all: [Problem] = (fromState + flowProblems(beside: fromState)).filter { mayRead($0.source) }
         return ProblemList.document(of: all, mayRead: mayRead)
@@ -87,7 +88,8 @@ extension NodeCore {
         let list = ProblemList(
             state: state, nodes: nodeFaults(time), time: time, census: leafCensus, stores: stores, flows: flows,
             shippers: shippers, silent: Set(silentNodes.keys), workerProblems: workerProblems(time), tunnels: tunnels,
-            jobWatch: jobWatch, showsStandardError: { showsStandardError(ofJob: $0.id, owner: $0.owner, to: authority) }
+            jobWatch: jobWatch, nodeName: membership.displayName,
+            showsStandardError: { showsStandardError(ofJob: $0.id, owner: $0.owner, to: authority) }
         )
         return .success(list.document { AccessTable.verdict(on: .query($0), by: authority, state) == .allowed })
     }

@@ -11,6 +11,8 @@ final class CommandRunner: ShardRunner {
     var onEnd: ((ShardTask, ShardTask.Result) -> Void)?
     var onConfirm: ((ShardTask) -> Void)?
     var onGiveUp: ((String, String) -> Void)?
+    var onStuck: (() -> Void)?
+    var isStuck: Bool { workspace.isAbandoned || process?.isStuck == true }
     let window = 1
     var hasRoom: Bool { current == nil }
     var isIdle: Bool { current == nil }
@@ -116,8 +118,9 @@ final class CommandRunner: ShardRunner {
         onEnd = nil
         onGiveUp = nil
         guard let process else { return then() }
-        guard process.end == nil else { return storeLastCheckpoint(hasResult: false, then: then) }
+        guard process.end == nil, !isStuck else { return storeLastCheckpoint(hasResult: false, then: then) }
         keeper?.hurry()
+        process.onStuck = nil
         process.onEnd = { [weak self] end in
             self?.lastErrors = OutputTail(limit: AttemptFacts.errorLimit)
             end.standardError.withUnsafeBytes { self?.lastErrors?.append($0) }
@@ -202,6 +205,7 @@ final class CommandRunner: ShardRunner {
         withExtendedLifetime(resolved) {}
         self.process = process
         if !spec.eachJobs.isEmpty { process.returnedPaths = resolved?.paths }
+        process.onStuck = onStuck
         process.onEnd = { [weak self] in self?.ended(task, $0) }
         if let time { process.limit(to: time, wait: stopWait) }
     }
@@ -223,7 +227,7 @@ final class CommandRunner: ShardRunner {
             switch end.outcome {
             case .exited(0): true
             case .notStored, .cancelled: false
-            default: task.mayBeLastAttempt(end.outcome, in: spec)
+            default: !isStuck && task.mayBeLastAttempt(end.outcome, in: spec)
             }
         guard wantsFiles, !task.isDropped, workspace.hasOutput else { return finish(task, after: end) }
         loop.spawn { [self] in
@@ -247,12 +251,13 @@ final class CommandRunner: ShardRunner {
 
     private func finish(_ task: ShardTask, _ result: ShardTask.Result) {
         var result = result
+        workspace.isAbandoned = isStuck
         if let keeper = keeper.take() {
             keeper.close()
-            checkpoints?.place.clear()
+            if !isStuck { checkpoints?.place.clear() }
         }
         do {
-            let written: [RawPath] = try (bundle.take()?.remove() ?? []) + workspace.tidy()
+            let written: [RawPath] = try isStuck ? [] : (bundle.take()?.remove() ?? []) + workspace.tidy()
             result.facts.noteDiscarded(written.filter { $0.text != spec.checkpoint })
         } catch {
             onGiveUp?("cannot restore the working directory: \(error.message)", "")

@@ -281,6 +281,13 @@ public final class GatherLeaf: SuppliedContainer, ProgressSource {
     private func use(_ runner: any ShardRunner) {
         self.runner = runner
         runner.onEnd = { [weak self] in self?.ended($0, with: $1) }
+        // In a shared directory a stuck process could still write, so its attempt stays open.
+        if job.spec.here != nil {
+            runner.onStuck = { [weak self] in
+                self?.change { $0.programStuck() }
+                self?.reportUnkillable()
+            }
+        }
         runner.onConfirm = { [weak self] task in
             guard let self else { return }
             change { $0.confirmed(task.id) }
@@ -331,6 +338,7 @@ public final class GatherLeaf: SuppliedContainer, ProgressSource {
             machine.ran(
                 task.id, result.outcome, bytes: result.facts.bodyBytes, isConfirmed: result.isConfirmed, now: loop.now)
         }
+        if runner?.isStuck == true { machine.programStuck() }
         carryOut()
         if result.isConfirmed { task.input = ResultBuffer(directory: options.scratch) }
     }
@@ -397,12 +405,24 @@ public final class GatherLeaf: SuppliedContainer, ProgressSource {
         judgeFailure { [self] mustMove in change { if mustMove { $0.stop(code: 0) } else { fail(&$0) } } }
     }
 
+    private func reportUnkillable() {
+        transport.reportUnkillable { [weak self] error in
+            guard let self, error?.isTransient == true, !machine.isStopped else { return }
+            loop.spawn { [self] in
+                await loop.sleep(.seconds(1))
+                reportUnkillable()
+            }
+        }
+    }
+
     private func exit(_ code: Int32) {
+        if runner?.isStuck == true { workspace?.isAbandoned = true }
         // No sandbox takes the shared memory of a plain job's idle program with it, so the program may clean up first.
         if PlainContainer.isCurrent, code != LeafLeases.fencedCode, runner?.isIdle == true, let idle = runner.take() {
             isStoppingIdleProgram = true
             return idle.stop { [self] in
                 isStoppingIdleProgram = false
+                if idle.isStuck { workspace?.isAbandoned = true }
                 idle.kill()
                 exit(code)
             }
@@ -417,10 +437,17 @@ public final class GatherLeaf: SuppliedContainer, ProgressSource {
         channel?.close()
         handle?.close()
         channel = nil
+        isDisconnected.signal()
+        guard workspace?.isAbandoned == true else { return finishExit(code) }
+        // The container cannot end before the stuck process, so the node would not notice that the leaf is gone.
+        report("leaf: retires, because \(TreeStop.stuckNotice)")
+        transport.reportUnkillable { [self] _ in finishExit(code) }
+    }
+
+    private func finishExit(_ code: Int32) {
         runner = nil
         workspace = nil
         tasks = [:]
-        isDisconnected.signal()
         transport.close()
         onExit.take()?(code)
         for done in exchange(&afterExit, with: []) { done() }

@@ -104,6 +104,10 @@ protocol ShardRunner: AnyObject {
     var onConfirm: ((ShardTask) -> Void)? { get set }
     /// Called if no shard of this job can succeed, with the reason and the command's standard error.
     var onGiveUp: ((String, String) -> Void)? { get set }
+    /// If set, a task does not end before its processes have, and this is called when ``isStuck`` becomes true.
+    var onStuck: (() -> Void)? { get set }
+    /// Whether a process has outlasted SIGKILL. The runner then takes no more shards.
+    var isStuck: Bool { get }
     /// How many shards the program can take at a time.
     var window: Int { get }
     var hasRoom: Bool { get }
@@ -113,7 +117,7 @@ protocol ShardRunner: AnyObject {
     func cancel(_ task: ShardTask, grace: TimeSpan)
     /// Call this when the ``ShardTask/limit`` of a running task may have risen.
     func limitChanged()
-    /// Stops the running command in order, and calls `then` when its processes are gone, perhaps at once. No other
+    /// Stops the running command in order, and calls `then` when its processes are gone or stuck, perhaps at once. No other
     /// callback follows.
     func stop(then: @escaping () -> Void)
     /// Kills the running command. No callback follows.

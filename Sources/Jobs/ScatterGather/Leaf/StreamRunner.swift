@@ -20,6 +20,8 @@ final class StreamRunner: ShardRunner {
         set { held.onConfirm = newValue }
     }
     var onGiveUp: ((String, String) -> Void)?
+    var onStuck: (() -> Void)?
+    var isStuck: Bool { workspace.isAbandoned || process?.isStuck == true }
     private(set) var window = 1
     private lazy var windowLimit = min(
         spec.environment["COTERIE_STREAM_WINDOW"].flatMap { Int($0) } ?? .max, StreamRunner.largestWindow)
@@ -106,7 +108,8 @@ final class StreamRunner: ShardRunner {
 
     func stop(then: @escaping () -> Void) {
         endCallbacks()
-        guard let process else { return then() }
+        guard let process, !process.isStuck else { return then() }
+        process.onStuck = nil
         process.onExit = { _ in then() }
         process.stop(wait: stopWait)
     }
@@ -146,6 +149,7 @@ final class StreamRunner: ShardRunner {
         process.onAnswer = { [weak self] _, bytes in self?.answered(bytes) }
         process.onStandardError = { [weak self] bytes in bytes.withUnsafeBytes { self?.standardError.append($0) } }
         process.onStall = { [weak self] in self?.giveUp($0) }
+        process.onStuck = onStuck
         process.onExit = { [weak self] in self?.exited($0) }
         return process
     }
@@ -224,6 +228,7 @@ final class StreamRunner: ShardRunner {
     }
 
     private func exited(_ exit: StreamProcess.Exit) {
+        if process?.isStuck == true, !sent.isEmpty { workspace.isAbandoned = true }
         process = nil
         window = 1
         timer.stop()
@@ -247,7 +252,8 @@ final class StreamRunner: ShardRunner {
         held.ended(hasAnsweredAll: sent.isEmpty)
         var unanswered = sent.takeAll()
         // With repeats, the cause may be the shard before the unanswered one.
-        let isCauseKnown: Bool = hasTimedOut ? !unanswered.isEmpty : unanswered.count == 1 && !held.hasRepeats
+        let isCauseKnown: Bool =
+            hasTimedOut || isStuck ? !unanswered.isEmpty : unanswered.count == 1 && !held.hasRepeats
         let culprit: ShardTask? = isCauseKnown ? unanswered.removeFirst() : nil
         for task in unanswered { suspects.append(task) }
         var outcome: AttemptOutcome =
@@ -271,7 +277,8 @@ final class StreamRunner: ShardRunner {
     }
 
     private func probe() {
-        guard sent.isEmpty, !held.awaitsCheck else { return }
+        // The leaf gives the other shards back when it learns of the stuck process, with the failed one.
+        guard sent.isEmpty, !held.awaitsCheck, !isStuck else { return }
         var next: [ShardTask] = held.takeRepeats()
         if next.isEmpty, let suspect = suspects.popFirst() { next = [suspect] }
         isProbing = !next.isEmpty

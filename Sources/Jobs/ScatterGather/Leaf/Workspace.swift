@@ -28,6 +28,8 @@ final class Workspace: @unchecked Sendable {
 
     /// With `strict`: the daemons that the setup has started, if any.
     var daemons: SetupDaemons?
+    /// An unkillable process may hold locks here, so that removing files would hang too. The node removes them with the pod.
+    var isAbandoned: Bool = false
 
     /// The parent of ``directory`` and ``output``.
     let top: String
@@ -78,6 +80,7 @@ final class Workspace: @unchecked Sendable {
 
     /// Directories that the node has mounted or linked are removed with the container, so they are not removed here.
     deinit {
+        guard !isAbandoned else { return }
         if !originals.hasPrefix(NodeFiles.originals) { RawPath(top).remove() }
         if let notes { RawPath(notes).remove() }
     }

@@ -173,6 +173,7 @@ struct WorkspacePreparation {
             if (try? handle.checkOpen()) == nil { process.kill() }
             await hasEnded.wait(atMost: .milliseconds(200), on: handle.loop)
         }
+        if process.isStuck { workspace.isAbandoned = true }
         return process.end
     }
 
