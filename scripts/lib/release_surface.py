@@ -71,7 +71,7 @@ CONSOLE_ROUTES = [
 ]
 ELECTOR_ROUTES = ["GET /", "GET /v1", "GET /v1/watch", "GET /v1/check?token=1", "POST /v1/resign"]
 # The keys below these are data, not part of the format.
-MAPS = {"labels", "matchLabels", "annotations", "tags", "data", "nodeSelector", "podNodes", "wantedPods"}
+MAPS = {"labels", "matchLabels", "annotations", "tags", "data", "nodeSelector", "podNodes", "wantedPods", "leafPods"}
 # These are null until they are measured, or on a machine that cannot measure them.
 MEASURED = {"rttMilliseconds"}
 MEASURED_USAGE = {"cpu", "cpuSeconds", "cpuShare", "cores", "memoryBytes", "peakMemoryBytes", "throttled", "throttledSeconds"}

@@ -190,6 +190,7 @@ extension NodeCore {
             leases: leafLeases(of: job, pods: pods), places: names)
         if !names.isEmpty { placement.placesWithRoom = census?.placesWithRoom(for: id) ?? [] }
         placement.addFaults(of: whole, pods: pods, among: census)
+        placement.addLeaves(of: whole, pods: pods, name: membership.displayName)
         return document.adding(placement.members)
     }
 

@@ -50,7 +50,7 @@ extension GatherMachine {
     }
 
     /// Whether the machine needs to know which nodes could run the job. While this is true, the root polls the job's
-    /// `PodPlacement` and passes its places to ``read(places:now:)``.
+    /// `PodPlacement` and passes its places to ``read(places:expectsLeaf:now:)``.
     public var needsPlaces: Bool { state == .running && fitness.hasSuspects }
 
     /// The wait reason to report if shards are pending and all leaves are on unfit nodes; otherwise nil.
@@ -77,17 +77,28 @@ extension GatherMachine {
     public mutating func failedToPrepare(_ leaf: LeafID, why: String, now: MonotonicTime) -> Bool {
         guard state == .running, let node = fitness.preparing.removeValue(forKey: leaf) else { return false }
         reviewSoon()
-        if shuns(node) { return true }
-        guard !fitness.prepared.contains(node), suspect(node, why: why, now: now) else { return false }
+        return shuns(node) || !fitness.prepared.contains(node) && suspectSetup(on: node, why: why, now: now)
+    }
+
+    /// Like ``failedToPrepare(_:why:now:)``, for a node whose leaves end before they are ready. The node may have changed
+    /// since a setup worked there, so other nodes are tried in any case.
+    mutating func keepsEndingLeaves(_ node: String, why: String, now: MonotonicTime) -> Bool {
+        fitness.prepared.remove(node)
+        return suspectSetup(on: node, why: why, now: now)
+    }
+
+    private mutating func suspectSetup(on node: String, why: String, now: MonotonicTime) -> Bool {
+        guard suspect(node, why: why, now: now) else { return false }
         fitness.failedSetups.insert(node)
         if !fitness.prepared.isEmpty { leaveOut(node) }
         return true
     }
 
-    public mutating func read(places: [String], now: MonotonicTime) {
+    /// - Parameter expectsLeaf: whether a leaf is starting at one of the places, although it may have no connection.
+    public mutating func read(places: [String], expectsLeaf: Bool = false, now: MonotonicTime) {
         guard needsPlaces else { return }
         let isTrying: Bool =
-            leaves.contains { $0.running + $0.queued > 0 && !shuns($0.node) && !isBlocked($0) }
+            expectsLeaf || leaves.contains { $0.running + $0.queued > 0 && !shuns($0.node) && !isBlocked($0) }
             || fitness.preparing.values.contains { !fitness.shuns($0) }
         if isTrying { fitness.lastNews = now }
         let others: [String] = places.filter { !shuns($0) }

@@ -213,7 +213,7 @@ extension GatherMachine {
     }
 
     private mutating func probe(_ node: String, _ now: MonotonicTime) {
-        guard isOpen, !isGivingUp, !fitness.shuns(node), let shard = probeShard(now),
+        guard isOpen, !isGivingUp, !isAtLeafLimit, !fitness.shuns(node), let shard = probeShard(now),
             let leaf = leaves.first(where: { $0.node == node && $0.asks > 0 && isIdle($0.id) })?.id
         else { return }
         retries.removeAll { $0.shard == shard }

@@ -15,6 +15,8 @@ public struct GatherOptions: Hashable, Sendable {
     public var minSuccess = 1.0
     /// The most attempts at a time.
     public var cap: Int?
+    /// The most leaves that have shards at a time.
+    public var leafLimit: Int?
     /// The job ends when a shard has failed for good.
     public var failsFast = false
     /// Whether all attempts write into one shared directory. If so, a silent leaf keeps every shard that it may have
@@ -82,6 +84,7 @@ public struct GatherOptions: Hashable, Sendable {
     init(_ job: ScatterJob) {
         self.init(job.spec)
         cap = job.steering.cap
+        if job.watchesStarts, !job.spec.sharesSlots { leafLimit = job.spec.parallel }
         boundsProgress = job.spec.checkpoint != nil && job.createdAtLevel >= FeatureLevel.checkpointProgress
         // Only a leaf knows which limit its attempt has, and how long it takes to restore and store a checkpoint.
         if job.steering.hasNewTimeLimit || job.spec.checkpoint != nil { shardTimeout = nil }

@@ -24,7 +24,7 @@ extension RootMachine {
         guard let at = position(of: leaf) else { return }
         switch message {
         case .leafHello(let pod, let node) where unsteady.refuses(pod, on: node): disconnected(leaf, now: now)
-        case .leafHello(let pod, let node): greeted(at, pod: pod, node: node)
+        case .leafHello(let pod, let node): greeted(at, pod: pod, node: node, now: now)
         case .onNode(let node): links[at].store = node
         case .ask: ask(at, now: now)
         case .started(let attempt):
@@ -40,6 +40,7 @@ extension RootMachine {
         case .checkpointStored(let id, let isProgress): checkpointStored(by: id, isProgress: isProgress, at: leaf)
         case .redialling: lose(leaf, isSilent: true, now: now)
         case .leaving:
+            if links[at].readyAt == nil { starts?.leaves.leaving(links[at]) }
             links[at].withheldAsks = 0
             for attempt in plan.attempts where attempt.leaf == leaf { attempts[attempt.id]?.isStopped = true }
             review(now: now)
@@ -73,20 +74,21 @@ extension RootMachine {
         }
     }
 
-    private mutating func greeted(_ at: Int, pod: String, node: String) {
+    private mutating func greeted(_ at: Int, pod: String, node: String, now: MonotonicTime) {
         if links[at].phase == .connected { links[at].phase = .greeted }
         links[at].pod = pod
         // A leaf without a node name counts as a node of its own, named after its pod.
         links[at].node = node.isEmpty ? pod : node
-        if links[at].isDismissed { send(.stop, to: links[at].id) } else { welcome(at) }
+        if links[at].isDismissed { send(.stop, to: links[at].id) } else { welcome(at, now: now) }
     }
 
     /// Welcomes the leaf once the job's files are stored.
-    mutating func welcome(_ at: Int) {
+    mutating func welcome(_ at: Int, now: MonotonicTime) {
         guard links[at].phase == .greeted, !links[at].isDismissed, hasFiles else { return }
         let leaf: LeafID = links[at].id
         links[at].phase = .welcomed
         plan.connected(leaf, node: links[at].node)
+        if ScatterPods.isLeaf(links[at].pod, of: jobID) { starts?.leaves.connected(links[at], now: now) }
         send(.durable(epoch: epoch), to: leaf)
         beginNextTransfer(at)
     }
@@ -134,6 +136,7 @@ extension RootMachine {
             }
         }
         reviewSlowAttempts(now: now)
+        reviewStarts(now: now)
         sendNotes()
         if phase != .dispatching || plan.options.cap != nil { review(now: now) }
         plan.recallBeyondCap()
@@ -150,6 +153,7 @@ extension RootMachine {
         }
         let link: RootLink = links.remove(at: at)
         effects.append(.close(leaf))
+        startEnded(with: link, now: now)
         review(now: now)
         silent.disconnected(
             leaf, pod: link.pod, node: link.node, isSilent: isSilent,
@@ -164,6 +168,7 @@ extension RootMachine {
         let report = LeafFailure(
             leaf: links[at].id, pod: links[at].pod, node: links[at].node, why: why, standardError: standardError,
             output: links[at].setupOutput)
+        starts?.leaves.forget(report.pod)
         if settings.isPlacedByLeader, plan.isPreparing(report.leaf), ScatterPods.isLeaf(report.pod, of: jobID) {
             effects.append(.checkPod(report))
         } else {

@@ -72,6 +72,8 @@ public struct RootMachine {
     var lastFailures: [Int: FailedAttempt] = [:]
     var notes: AttemptNotes
     var restarts: PendingRestarts
+    /// Nil unless the job ``ScatterJob/watchesStarts``.
+    var starts: StartWatch?
     /// By unfinished shard: the number of the latest attempt that has stored a checkpoint.
     var checkpointWriters: [Int: Int] = [:]
     /// The ``JobSteering/updates`` that the plan and the leaves know of.
@@ -101,6 +103,7 @@ public struct RootMachine {
         hasFiles = job.isOpen
         notes = AttemptNotes(job)
         restarts = PendingRestarts(job, now: now)
+        starts = settings.isPlacedByLeader ? StartWatch(job, epoch: epoch, now: now) : nil
         updates = job.steering.updates
         var plan = GatherMachine(claiming: job, elapsed: elapsed, observesFitness: settings.isPlacedByLeader, now: now)
         var lastLink: UInt64 = 0
@@ -145,6 +148,7 @@ public struct RootMachine {
             // retry.
             status.retried = max(status.retried, 1)
         }
+        addStarts(to: &status, mayExplain: blocker == nil, now: now)
         return status
     }
 
@@ -212,14 +216,14 @@ public struct RootMachine {
         }
         plan.follow(job, now: now)
         hasFiles = job.isOpen
-        for at in links.indices { welcome(at) }
+        for at in links.indices { welcome(at, now: now) }
     }
 
     // MARK: - The placement of the job's pods
 
     private var needsPlacement: Bool {
         silent.needsPlacement || plan.needsPlaces || !outages.isEmpty || !unsteady.isEmpty || !restarts.isEmpty
-            || plan.state == .running && plan.review.needsPlacement
+            || plan.state == .running && (plan.review.needsPlacement || starts?.needsPlacement == true)
     }
 
     /// - Parameter placement: nil if it could not be read.
@@ -227,11 +231,12 @@ public struct RootMachine {
         guard phase != .closed, case .pending(let since) = placementRead else { return }
         review(now: now)
         reviewOutages(placement, now: now)
+        reviewStarts(placement, askedAt: since, now: now)
         if let placement {
             reviewRestarts(placement, now: now)
             silent.read(placement, outages, askedAt: since, machine: &plan, now: now)
             review(now: now)
-            plan.read(places: placement.places, now: now)
+            plan.read(places: placement.places, expectsLeaf: expectsLeaf(on: placement.places), now: now)
             let leaves: [String] =
                 placement.wantedPods?.filter { ScatterPods.isLeaf($0.key, of: jobID) }.map(\.value) ?? []
             plan.read(leaves: leaves, places: placement.placesWithRoom, now: now)

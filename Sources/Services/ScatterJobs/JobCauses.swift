@@ -60,6 +60,8 @@ extension ScatterJobUpdate {
         plain.job.status.stoppedAttempts = .absent
         plain.job.status.unfitNodes = []
         plain.job.status.directShards = 0
+        plain.job.status.slowLeaves = []
+        plain.job.status.lostStarts = 0
         plain.job.end.setupOutput = ""
         plain.job.cacheDifference = ""
         plain.job.provenance = nil
@@ -75,6 +77,7 @@ extension ScatterJobUpdate {
         members.text("cacheDifference", unlessEmpty: job.cacheDifference)
         members.text("provenance", job.provenance.map { Base64.encode($0.encoded) })
         if job.history.restarts > 0 { members.value("restarts", JSONValue(job.history.restarts)) }
+        if job.status.lostStarts > 0 { members.value("lostStarts", JSONValue(job.status.lostStarts)) }
         if job.steering != .absent { members.text("steering", Base64.encode(job.steering.encoded)) }
         if job.pipelineFields != .absent { members.text("pipeline", Base64.encode(job.pipelineFields.encoded)) }
         return .object(members)
@@ -93,6 +96,7 @@ extension ScatterJobUpdate {
         job.status.unfitNodes = document["unfitNodes"]?.arrayValue?.map(UnfitNode.init(document:)) ?? []
         job.end.setupOutput = document["setupOutput"]?.stringValue ?? ""
         job.history.restarts = Int(clamping: document["restarts"]?.intValue ?? 0)
+        job.status.lostStarts = Int(clamping: max(0, document["lostStarts"]?.intValue ?? 0))
         job.cacheDifference = document["cacheDifference"]?.stringValue ?? ""
         let provenance: [UInt8]? = document["provenance"]?.stringValue.flatMap { Base64.decode($0) }
         job.provenance = provenance.flatMap { try? JobProvenance(encoded: $0) }

@@ -209,6 +209,10 @@ public struct RootStatus: TaggedRecord, Sendable {
     /// The recent peak number of unfinished direct shards, which clients send straight to the root instead of storing
     /// them. The job's record does not list these shards, so this number tells the leader that they need leaves.
     public var directShards: Int = 0
+    public var slowLeaves: [SlowLeaf] = []
+    /// How many roots and starting leaves were lost in a row, as if by the setup or the merge. The present root counts too,
+    /// while these could take its node down.
+    public var lostStarts: Int = 0
 
     public init() {}
     public static var absent: RootStatus { RootStatus() }
@@ -224,6 +228,8 @@ public struct RootStatus: TaggedRecord, Sendable {
         field(8, &stoppedAttempts)
         field(9, &unfitNodes)
         field(10, &directShards)
+        field(11, &slowLeaves)
+        field(12, &lostStarts)
     }
 }
 

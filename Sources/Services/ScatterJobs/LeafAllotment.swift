@@ -63,7 +63,10 @@ public struct LeafAllotment: Sendable {
         for job in sharing where shares[job].total == 0 { _ = allot(to: job, needsSlot: false) }
         actualRoom = census.room
         for job in sharing { addSharingLeaves(job) }
-        for job in admitted where !census.jobs[job].sharesSlots { addFixedLeaves(job) }
+        for job in admitted where !census.jobs[job].sharesSlots {
+            addFixedLeaves(job)
+            addStandIns(job)
+        }
         for pod in census.unplaced { makeRoom(for: pod) }
     }
 
@@ -143,6 +146,11 @@ public struct LeafAllotment: Sendable {
             let count: Int = shares[position].leaves[node] ?? 0
             guard count < census.slots[node] / census.weight(of: job, at: node), room.fits(job.requests, at: node)
             else { continue }
+            if job.slow.contains(node), count >= job.presence[node]?.leaves ?? 0 {
+                // A leaf that stands in for a slow one must go where no leaf is slow.
+                let isStandIn: Bool = shares[position].total + job.passedOver.count >= job.demand
+                guard !isStandIn, !job.passedOver.values.contains(node) else { continue }
+            }
             let rank = (
                 option(for: job, at: node, beyond: count), count, claimed[node] - census.slots[node], -places.free[node]
             )
@@ -199,7 +207,7 @@ public struct LeafAllotment: Sendable {
         // Create none if all suitable nodes have rejected a leaf, because the rejected leaves then show why the job
         // waits.
         let isTurnedAway: Bool = !job.avoided.isEmpty && shares[position].candidates.isEmpty
-        if count == 0, job.working == 0, job.demand > 0, job.placeholder == nil, !isTurnedAway {
+        if count == 0, job.working == 0, job.demand > 0, job.placeholder == nil, !isTurnedAway, job.passedOver.isEmpty {
             shares[position].new.append(nil)
         }
     }
@@ -227,6 +235,16 @@ public struct LeafAllotment: Sendable {
                 return lackingPlaces.formUnion(nodes)
             }
             shares[position].new.append(others.isEmpty ? nil : others[number % others.count])
+        }
+    }
+
+    private mutating func addStandIns(_ position: Int) {
+        let job: LeafCensus.Job = census.jobs[position]
+        guard !job.passedOver.isEmpty, !job.leaves.contains(where: \.isUnbound) else { return }
+        let counted: Int = job.leaves.count - job.passedOver.count + shares[position].new.count
+        for node in census.standIns(min(job.demand - counted, job.passedOver.count), for: job) {
+            guard places.take(.furtherLeaf, among: [node], for: job.record.owner) else { continue }
+            shares[position].new.append(census.nodes[node].view.name)
         }
     }
 

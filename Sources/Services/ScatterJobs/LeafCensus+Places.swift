@@ -26,6 +26,23 @@ extension LeafCensus {
             .map { nodes[$0].view.name }.filter { !failing.contains($0) }
     }
 
+    /// The nodes for `count` leaves that stand in for those of a job with `--parallel` that are passed over. Nodes that have
+    /// no leaf of the job come first, because a retry may be kept from the others.
+    func standIns(_ count: Int, for job: Job) -> [Int] {
+        var (free, chosen): (FreeRoom, [Int]) = (room, [])
+        let others: [Int] = places(for: job).filter { !job.slow.contains($0) && !job.unfit.contains($0) }
+        var leaves: [NodeID?: Int] = job.leaves.reduce(into: [:]) { $0[$1.node, default: 0] += 1 }
+        func rank(_ node: Int) -> (Int, Int) { (leaves[nodes[node].view.id] ?? 0, -places.free[node]) }
+        while chosen.count < count,
+            let node = others.filter({ free.fits(job.requests, at: $0) }).min(by: { rank($0) < rank($1) })
+        {
+            free.take(job.requests, at: node)
+            leaves[nodes[node].view.id, default: 0] += 1
+            chosen.append(node)
+        }
+        return chosen
+    }
+
     /// Whether a node other than `node` can run the job. Also true if the job is not running.
     public func hasOtherNodes(_ id: String, than node: NodeID) -> Bool {
         guard let job = positions[id].map({ jobs[$0] }) else { return true }

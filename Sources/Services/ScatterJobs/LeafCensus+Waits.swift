@@ -104,7 +104,7 @@ extension LeafCensus {
         (list.count == 1 ? "node " : "nodes ") + LeafCensus.list(list.map { nodes[$0].view.name })
     }
 
-    static func list(_ names: [String]) -> String {
+    public static func list(_ names: [String]) -> String {
         let distinct: [String] = Set(names).sorted()
         return distinct.prefix(5).joined(separator: ", ") + (distinct.count > 5 ? ", …" : "")
     }

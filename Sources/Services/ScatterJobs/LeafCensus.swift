@@ -35,6 +35,9 @@ public struct LeafCensus: Sendable {
         /// fails.
         var avoided: Set<Int> = []
         var unfit: Set<Int> = []
+        /// The nodes that have a ``SlowLeaf``, and the nodes of those that are passed over, by the names of their pods.
+        var slow: Set<Int> = []
+        var passedOver: [String: Int] = [:]
         /// An unbound leaf that is not assigned to a particular node. Its uid gives the job's position among the jobs
         /// that wait for room.
         var placeholder: PodRecord?
@@ -105,6 +108,7 @@ public struct LeafCensus: Sendable {
             let unfit: [UnfitNode] = jobs[job].record.status.unfitNodes.filter { !$0.isForMerge }
             jobs[job].unfit = Set(unfit.compactMap { byName[$0.node] })
             jobs[job].avoided = jobs[job].unfit
+            noteSlowLeaves(of: job, byName, scheduling)
         }
         let pods: [PodRecord] = scheduling.unparkedPods
         unplaced = scheduling.parkedSpecs
@@ -187,6 +191,16 @@ public struct LeafCensus: Sendable {
 
     // MARK: - Counting
 
+    private mutating func noteSlowLeaves(of job: Int, _ byName: [String: Int], _ scheduling: SchedulingMachine) {
+        for leaf in jobs[job].record.status.slowLeaves {
+            guard let node = byName[leaf.node], let pod = scheduling.pod(named: leaf.pod),
+                pod.node == nodes[node].view.id, !pod.deleting
+            else { continue }
+            jobs[job].slow.insert(node)
+            if leaf.isPassedOver { jobs[job].passedOver[leaf.pod] = node }
+        }
+    }
+
     /// Adds the pod to its job's list of pods. Returns the job's index in `jobs`, and whether the pod is a leaf that
     /// shares slots.
     private mutating func file(_ pod: PodRecord) -> (job: Int?, takesTurns: Bool) {
@@ -206,7 +220,7 @@ public struct LeafCensus: Sendable {
         places.take(at: node, for: pod.deleting ? nil : job.map { jobs[$0].record.owner })
         room.take(requests, at: node)
         if case .gather = pod.owner, pod.shouldStop { return }
-        if let job, takesTurns, !cannotStart, !jobs[job].unfit.contains(node) {
+        if let job, takesTurns, !cannotStart, !jobs[job].unfit.contains(node), jobs[job].passedOver[pod.name] == nil {
             if nodes[node].isPresent { addLeaf(pod, of: job, at: node) }
         } else {
             sharedRoom.take(requests, at: node)

@@ -20,6 +20,8 @@ public struct PodPlacement: Equatable, Sendable {
     public var nodeFaults: [String: String] = [:]
     /// By name, the status messages of the pods that have failed or are being evicted.
     public var podEnds: [String: String] = [:]
+    /// By name. Empty unless the job ``ScatterJob/watchesStarts``.
+    public var leafPods: [String: LeafPod] = [:]
 
     public init(
         podNodes: [String: String], wantedPods: [String: String]?, grace: TimeSpan, leases: LeafLeases?,
@@ -44,6 +46,10 @@ public struct PodPlacement: Equatable, Sendable {
         if placesWithRoom != places { members.value("placesWithRoom", .strings(placesWithRoom)) }
         if !nodeFaults.isEmpty { members.value("nodeFaults", JSONValue(nodeFaults)) }
         if !podEnds.isEmpty { members.value("podEnds", JSONValue(podEnds)) }
+        if !leafPods.isEmpty {
+            members.value(
+                "leafPods", .object(leafPods.sorted { $0.key < $1.key }.map { .init($0.key, $0.value.document) }))
+        }
         return members
     }
 
@@ -57,6 +63,7 @@ public struct PodPlacement: Equatable, Sendable {
         placesWithRoom = document["placesWithRoom"]?.arrayValue?.compactMap(\.stringValue) ?? places
         nodeFaults = PodPlacement.texts(in: document["nodeFaults"]) ?? [:]
         podEnds = PodPlacement.texts(in: document["podEnds"]) ?? [:]
+        for member in document["leafPods"]?.objectValue ?? [] { leafPods[member.key] = LeafPod(document: member.value) }
     }
 
     private static func texts(in object: JSONValue?) -> [String: String]? {

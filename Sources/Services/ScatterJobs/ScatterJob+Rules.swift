@@ -22,8 +22,13 @@ extension ScatterJob {
         case .claim:
             guard !state.isTerminal else { return hasEnded }
             guard !awaitsSources else { return .refused(.conflict, "gather \(id) waits for its sources", hint: nil) }
+            if let end = countClaim() {
+                _ = finish(end, now: now)
+                return hasEnded
+            }
             epoch += 1
             status.running = 0
+            status.slowLeaves = []
             status.waiting = ""
             status.waitingCause = nil
             status.directShards = 0
@@ -90,6 +95,8 @@ extension ScatterJob {
         status.running = 0
         status.waiting = ""
         status.runningShards = []
+        status.slowLeaves = []
+        status.lostStarts = 0
         status.waitingCause = nil
         if end.state == .succeeded || end.state == .partial { status.noteMergeSucceeded() }
         cancelRunningAttempts(now: now)
@@ -199,6 +206,8 @@ extension ScatterJob {
         status.directShards = min(status.directShards, ScatterGatherSpec.shardLimit)
         if !status.stoppedAttempts.isValid { status.stoppedAttempts = .absent }
         status.unfitNodes = status.unfitNodes.prefix(UnfitNode.limit).filter(\.isValid)
+        status.slowLeaves = status.slowLeaves.prefix(ScatterGatherSpec.parallelLimit).filter(\.isValid)
+        status.lostStarts = min(status.lostStarts, RootStatus.lostStartLimit)
         status.nodes = status.nodes.prefix(64).filter { $0.node.utf8.count <= Limits.nameBytes }
         status.runningShards = status.runningShards.prefix(ScatterGatherSpec.parallelLimit).filter {
             max($0.pod.utf8.count, $0.node.utf8.count) <= Limits.nameBytes

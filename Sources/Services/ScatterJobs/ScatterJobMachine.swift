@@ -93,7 +93,8 @@ public struct ScatterJobMachine: Sendable {
         let result: SchedulingResult = change(command.id) {
             $0.apply(command.action, now: now, level: level, loginChecksum: loginChecksum)
         }
-        guard result == .done else { return result }
+        // A claim is refused when it ends the job.
+        guard result == .done || wasRunning && !running.contains(command.id) else { return result }
         switch command.action {
         case .commit(let commit) where commit.cacheKeys != .absent: supersede(commit.superseded, by: command.id)
         // A job whose source (a job that it reads from) is unusable normally fails only after its client has sent

@@ -101,11 +101,15 @@ extension ProblemList {
             reasons = [stall.text]
         }
         guard !reasons.isEmpty else { return nil }
+        let slow: SlowLeaf? = job.status.slowLeaves.first(where: \.isAwaited)
         return Problem(
             kind: .scatterWaiting, object: ("Gather", job.id), source: .gather(job.id),
             message: "scatter job \(job.id) is waiting",
             since: job.settledCount == 0 ? time.wall(ofLog: job.startedAt) : nil,
-            lastError: reasons.joined(separator: "; "), remedy: "provide what it waits for, or cancel it",
-            command: ["gather", "show", job.id])
+            lastError: reasons.joined(separator: "; "),
+            remedy: slow == nil
+                ? "provide what it waits for, or cancel it"
+                : "only --deadline limits the start of a leaf; if this one hangs, replace it",
+            command: slow.map { ["delete", "pod", $0.pod] } ?? ["gather", "show", job.id])
     }
 }

@@ -58,6 +58,9 @@ final class Dispatcher {
         }
     }
 
+    /// How long a root that ends waits for its last commands.
+    private static let partingTime: TimeSpan = .milliseconds(500)
+
     /// The plan of the job's attempts.
     var machine: GatherMachine { root.plan }
     var runningTime: TimeSpan { loop.now - root.plan.began }
@@ -110,7 +113,19 @@ final class Dispatcher {
         change { $0.saveLogs(now: $1) }
         guard !history.isIdle else { return then() }
         loop.spawn { [history] in
-            await history.flush(within: .milliseconds(500))
+            await history.flush(within: Dispatcher.partingTime)
+            then()
+        }
+    }
+
+    /// Like ``saveLogs(then:)``, for a root that was told to stop. It also keeps its end from counting as a loss.
+    func prepareToStop(then: @escaping () -> Void) {
+        guard root.excuseLoss(), status.lostStarts != handle.job.status.lostStarts else { return saveLogs(then: then) }
+        change { $0.saveLogs(now: $1) }
+        loop.spawn { [self] in
+            let until: MonotonicTime = loop.now + Dispatcher.partingTime
+            await writer.tellStatus(within: Dispatcher.partingTime)
+            await history.flush(within: until - loop.now)
             then()
         }
     }

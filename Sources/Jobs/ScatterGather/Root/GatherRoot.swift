@@ -237,7 +237,7 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
             done()
         }
         guard let dispatcher, !isStopped else { return end() }
-        dispatcher.saveLogs(then: end)
+        dispatcher.prepareToStop(then: end)
     }
 
     private func exit(_ code: Int32) {

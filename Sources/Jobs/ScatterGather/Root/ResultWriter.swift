@@ -126,6 +126,18 @@ final class ResultWriter {
         hasWork.signal()
     }
 
+    /// Commits the root's status once more, also after the last results.
+    func tellStatus(within limit: TimeSpan) async {
+        var commit = ScatterJobCommand.Commit()
+        (commit.epoch, commit.status) = (epoch, currentStatus)
+        let hasEnded = LoopCondition()
+        loop.spawn { [handle, commit] in
+            _ = try? await handle.send(.commit(commit))
+            hasEnded.signal()
+        }
+        await hasEnded.wait(atMost: limit, on: loop)
+    }
+
     /// No more results will come.
     func endResults() {
         isEnded = true
