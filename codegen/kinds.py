@@ -101,12 +101,12 @@ EXIT_CODES = Kind(
     "[Int32]", Form("ExitCodeList?", "$?.codes ?? []"),
     Form(".list(.integer(0...255))", "$?.items.compactMap(\\.integer).map { Int32(clamping: $0) } ?? []"),
     Form(".list(.integer(0...255), limit: 256)", "$?.arrayValue?.compactMap(\\.intValue).map { Int32(clamping: $0) } ?? []"),
-    Form("Set<UInt8>", "$.map { Int32($0) }"), Form("Sequence[int]", "list($)"), attributes="transform: ExitCodeList.init",
+    Form("Set<UInt8>", "$.map { Int32($0) }"), Form("Sequence[int]", "list(itertools.islice($, 257))"), attributes="transform: ExitCodeList.init",
     value_name="codes", normalized="Set($).sorted()", expanded='[$.map { String($0) }.joined(separator: ",")]',
 )
 TEXTS = Kind(
     "[String]", Form("[String]"), Form(".list(.string, nonEmpty: true)", "$?.strings ?? []"),
-    Form(".list(.string, limit: Limit.listItems.maximum)", "$?.arrayValue?.compactMap(\\.stringValue) ?? []"), Form("[String]"), Form("Sequence[str]", "list($)"),
+    Form(".list(.string, limit: Limit.listItems.maximum)", "$?.arrayValue?.compactMap(\\.stringValue) ?? []"), Form("[String]"), Form("Sequence[str]", 'list(LIST_ITEMS.within($, "@"))'),
     expanded="$",
 )
 #: The ids of jobs. Python also takes the jobs themselves, and one in place of a list.

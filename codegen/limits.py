@@ -1,6 +1,6 @@
 """The limits of size, nesting and count that a user can reach. After a change, run `python3 -m codegen`.
 
-Each row becomes a case of Swift's `Limit` and a row of docs/reference/limits.md, and needs a case in Tests/Processes/limit_cases.py.
+Each row becomes a case of Swift's `Limit` and a row of docs/reference/limits.md, and needs a case in scripts/lib/limit_cases.py.
 Decoders and replicated state use many of them, so changing one may need a feature level (docs/internals/development.md).
 """
 
@@ -54,7 +54,7 @@ SECTIONS: dict[str, list[Limit]] = {
         Limit("leaves", 1_000, "leaves of a job"),
         Limit("jobVariableBytes", 95 * KIB, "size of a job's variable", AS_FILE),
         Limit("jobBytes", 512 * KIB, "size of a job's commands and variables together", "ship them as files", "a sealed value counts a third more"),
-        Limit("sources", 64, "earlier jobs in one option of a job", note="`each`, `after` or `fileFrom`"),
+        Limit("sources", 64, "earlier jobs in one option of a job", note="`each`, `after` or `fileFrom`", in_python=True),
         Limit("headerBytes", MIB, "size of the input's header"),
         Limit("windowBytes", 128 * MIB, "zstd window or xz dictionary"),
         Limit("streamShardBytes", 64 * MIB, "size of a stream leaf's shard or answer"),
@@ -64,7 +64,7 @@ SECTIONS: dict[str, list[Limit]] = {
         Limit("loginBytes", 512 * KIB, "size of an ssh login's variables together"),
     ],
     "Files and sample sheets": [
-        Limit("shippedFiles", 1_000_000, "files that a job ships"),
+        Limit("shippedFiles", 1_000_000, "files that a job ships", in_python=True),
         Limit("folderDepth", 200, "levels of folders that a job ships"),
         Limit("archiveDepth", 256, "names in a path that is unpacked", note="in returned files, and with `cp`"),
         Limit("sharedPathBytes", KIB, "length of a shared directory's path", note="with `--here`"),

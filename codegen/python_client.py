@@ -18,7 +18,7 @@ def parameter(option: Option) -> str:
 
 
 def http_field(option: Option) -> str:
-    return f"{quoted(option.name_in(PYTHON))}: ({quoted(option.name_in(HTTP))}, lambda value: {applied(form(option, PYTHON).conversion, 'value')}),"
+    return f"{quoted(option.name_in(PYTHON))}: ({quoted(option.name_in(HTTP))}, lambda value: {applied(form(option, PYTHON).conversion, 'value').replace('@', option.name_in(PYTHON))}),"
 
 
 def http_parameter(option: Option) -> str:
@@ -120,6 +120,7 @@ def submit() -> str:
 from __future__ import annotations
 
 import abc
+import itertools
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal
 
@@ -127,6 +128,7 @@ from .._connection._transport import milliseconds
 from .._connection._upload import Input
 from .._files._archive import StrPath
 from .._files._here import directory
+from .._limits import LIST_ITEMS
 
 if TYPE_CHECKING:
     from ._job import Job

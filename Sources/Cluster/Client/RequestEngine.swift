@@ -383,10 +383,7 @@ final class RequestEngine {
             let payload = encoded(request)
             guard payload.count <= Limits.frameBytes - 5 else {
                 loop.beforeWaiting { [weak self] in
-                    self?.finish(
-                        request,
-                        .failure(
-                            CoterieError(.tooLarge, "a request of \(payload.count) bytes does not fit into a frame")))
+                    self?.finish(request, .failure(Limit.requestBytes.refusal(found: payload.count)))
                 }
                 continue
             }

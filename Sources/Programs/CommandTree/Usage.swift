@@ -10,12 +10,18 @@ extension Coterie {
     /// for a request such as `--help`.
     static func command(_ words: [String]) throws -> any ParsableCommand {
         try CommandNames.check(words)
-        let words = words.first == "beanstalkd" ? BeanstalkdCommand.separating(words) : words
-        let command: any ParsableCommand
+        let given: [String] = words.first == "beanstalkd" ? BeanstalkdCommand.separating(words) : words
+        let words: [String] = (CommandNames.find(given).type as? any ListCommand.Type)?.joiningLists(in: given) ?? given
+        try Limit.options.check(words.count)
+        var command: any ParsableCommand
         do {
             command = try parsedAlone(words) ?? parseAsRoot(words)
         } catch  where exitCode(for: error) != .success {
-            throw missingTerminator(in: words) ?? usageError(error, words)
+            throw missingTerminator(in: given) ?? usageError(error, given)
+        }
+        if var listing = command as? any ListCommand {
+            listing.splitLists()
+            command = listing
         }
         if command is any StrictCommand { try refuseRepeats(of: singleOptions(of: command), in: words) }
         if let runner = command as? any UserProgramCommand, runner.command.isEmpty {

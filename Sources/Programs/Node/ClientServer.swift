@@ -420,7 +420,7 @@ final class ClientServer {
         case .request:
             let request: ClientRequest
             do { request = try ClientRequest(decoding: frame.payload) } catch {
-                return respond(id, .failure(CoterieError(.badInput, "malformed request: \(error)")))
+                return respond(id, .failure(error.refusal))
             }
             guard mayAsk(connection) else {
                 return respond(

@@ -30,7 +30,7 @@ public struct CheckpointVersion: TaggedRecord, Hashable, Comparable, Sendable {
 
 public struct StoredCheckpoint: TaggedRecord, Sendable {
     /// The list of blobs of a larger file would not fit into one log entry.
-    public static let byteLimit: Int = 32 << 30
+    public static let byteLimit: Int = Limit.checkpointBytes.maximum
     /// New content counts as progress only in so many attempts of a shard, because it may differ only by a timestamp. A
     /// shard that is interrupted daily can run for half a year. A retry counts anew.
     public static let progressAttempts: Int = 200

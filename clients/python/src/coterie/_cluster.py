@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import itertools
 import os
 import warnings
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -26,6 +27,7 @@ from ._jobs._feeding import opening
 from ._jobs._job import Job, job_fields, job_path
 from ._jobs._keywords import DEFAULT_WITH_INPUT, DEFAULT_WITHOUT_INPUT, INPUT_PARAMETERS, SHARDERS, Submitter
 from ._jobs._pieces import send
+from ._limits import SHARDS
 from ._locks import Lock
 from ._pools._durable import Maps
 from ._queues import Queue
@@ -92,6 +94,17 @@ def _template(template: StrPath | Mapping[str, object] | None) -> object:
     return dict(template) if isinstance(template, Mapping) else Path(template).read_text("utf-8")
 
 
+def _records(args: Iterable[object], shipped: Tree) -> Iterator[str]:
+    """The arguments as the input of a job, in pieces, so that they are never all in memory."""
+    items = SHARDS.within(args, "args")
+    while words := [word.as_posix() if isinstance(word, Path) else str(word) for word in itertools.islice(items, 256)]:
+        if "\0" in (joined := "".join(words)):
+            raise ValueError("an argument cannot contain a zero byte")
+        if "\\" in joined:
+            words = [shipped_name(word, shipped) or word for word in words]
+        yield "\0".join(words) + "\0"
+
+
 @contextlib.contextmanager
 def _input(options: Mapping[str, Any], shipped: Tree, query: dict[str, str], uploads: Uploads) -> Iterator[Upload]:
     input, args, patterns = options["input"], options["args"], options["shard_files"]
@@ -108,10 +121,7 @@ def _input(options: Mapping[str, Any], shipped: Tree, query: dict[str, str], upl
     if args is not None:
         if input is not None or isinstance(args, str | bytes):
             raise ValueError("args must be a list, and cannot be combined with input")
-        words = [word.as_posix() if isinstance(word, Path) else shipped_name(text := str(word), shipped) or text for word in args]
-        if any("\0" in word for word in words):
-            raise ValueError("an argument cannot contain a zero byte")
-        input = "".join(f"{word}\0" for word in words)
+        input = _records(args, shipped)
     name = input if isinstance(input, os.PathLike) else getattr(input, "name", None)
     uploads.add([Path(name)] if isinstance(name, str | os.PathLike) else [])
     with upload_of(b"" if input is None else input) as upload:

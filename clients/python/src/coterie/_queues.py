@@ -9,6 +9,7 @@ from typing import Any
 from ._connection._lease import Lease, is_in_time, now
 from ._connection._transport import Transport, milliseconds, segment, waits
 from ._errors import CoterieError, LeaseLost
+from ._limits import BATCH_JOBS
 
 _DEFAULT_PRIORITY = 1024
 #: As in `coterie work`, a job that has failed waits for a second, and twice as long after each further attempt, up to this.
@@ -32,7 +33,7 @@ class Queue:
         """Adds up to 1,024 jobs atomically."""
         if isinstance(bodies, str | bytes):
             raise TypeError("put_many takes a list of bodies")
-        jobs = [_job(body, priority, delay, ttr) for body in bodies]
+        jobs = [_job(body, priority, delay, ttr) for body in BATCH_JOBS.within(bodies, "put_many")]
         return self._put(jobs) if jobs else []
 
     def _put(self, jobs: list[dict[str, object]]) -> list[int]:

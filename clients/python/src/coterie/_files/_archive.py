@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import IO
 
 from .._errors import log
+from .._limits import SHIPPED_FILES
 from ._doubts import doubt, is_strict
 from ._git import listed_paths
 from ._ignore_rules import IgnoreRule, parse_rules
@@ -67,7 +68,7 @@ def project_tree(workdir: StrPath | None, files: Iterable[StrPath], base: Path =
     tree: Tree = dict(_walk(root, root, listed_paths(root) or _outer_rules(root), left_out)) if root else {}
     links = _links(tree, root, Path()) if root else []
     outward = [(path, path.relative_to(root).as_posix(), "name it in files= instead, or add it to .gitignore") for path in left_out if root]
-    for path in map(Path, files):
+    for path in map(Path, list(SHIPPED_FILES.within(files, "files"))):
         source = (base / path).resolve(strict=True)
         place = Path(path.name.removesuffix("..")) if path.anchor or ".." in path.parts else path
         is_linked = any(isinstance(tree.get(part.as_posix()), Link) for part in (place, *place.parents))

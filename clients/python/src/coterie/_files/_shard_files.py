@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import IO, Any
 
+from .._limits import SHARDS
 from ._archive import Content, Source, StrPath, Tree, folder_contents, write_archive
 from ._doubts import doubt
 from ._uploads import Uploads
@@ -56,7 +57,7 @@ def _files(patterns: Iterable[StrPath]) -> Iterator[tuple[str, Path]]:
     seen: set[str] = set()
     folders: set[str] = set()
     overshadowed: dict[str, str] = {}
-    for pattern in map(with_slashes, map(os.fsdecode, patterns)):
+    for pattern in map(with_slashes, map(os.fsdecode, list(SHARDS.within(patterns, "shard_files")))):
         if set(pattern) & set("*?") and os.path.isfile(pattern) and pattern in (others := glob.glob(pattern, recursive=True)):
             overshadowed |= dict.fromkeys(filter(os.path.isfile, others), pattern)
         matches, fixed = _matches(pattern)

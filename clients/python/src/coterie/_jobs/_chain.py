@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from typing import Any
 
+from .._limits import LIST_ITEMS, SOURCES
 from ._job import Job
 
 
@@ -24,7 +25,7 @@ def take_fields(options: dict[str, Any], query: dict[str, str]) -> dict[str, obj
         raise ValueError("each needs a job")
     for keyword in ("file_from", "each", "after"):
         jobs = options[keyword]
-        options[keyword] = [_id(job) for job in ([jobs] if isinstance(jobs, Job | str) else jobs or ())] or None
+        options[keyword] = list(map(_id, SOURCES.within([jobs] if isinstance(jobs, Job | str) else jobs or (), keyword))) or None
     if options["each"] and options["input"] is not None:
         raise ValueError("each cannot be combined with input")
     if options["from_job"] is None:
@@ -36,7 +37,7 @@ def take_fields(options: dict[str, Any], query: dict[str, str]) -> dict[str, obj
     fields: dict[str, object] = {"records": query.get("records"), "header": options["header"], "decompress": options["decompress"]}
     query.clear()
     if patterns is not None:
-        listed = [patterns] if isinstance(patterns, str | os.PathLike) else list(patterns)
+        listed = [patterns] if isinstance(patterns, str | os.PathLike) else list(LIST_ITEMS.within(patterns, "shard_files"))
         if not listed:
             raise ValueError("shard_files needs a pattern")
         fields["fromFiles"] = [os.fspath(pattern) for pattern in listed]

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import abc
+import itertools
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal
 
@@ -13,6 +14,7 @@ from .._connection._transport import milliseconds
 from .._connection._upload import Input
 from .._files._archive import StrPath
 from .._files._here import directory
+from .._limits import LIST_ITEMS
 
 if TYPE_CHECKING:
     from ._job import Job
@@ -37,7 +39,7 @@ FIELDS: dict[str, tuple[str, Callable[[Any], object]]] = {
     "checkpoint": ("checkpoint", lambda value: value),
     "fail_fast": ("failFast", lambda value: value or None),
     "hedge": ("hedge", lambda value: value if isinstance(value, str) else duration(value)),
-    "ok_exit": ("okExit", lambda value: list(value)),
+    "ok_exit": ("okExit", lambda value: list(itertools.islice(value, 257))),
     "min_success": ("minSuccess", lambda value: value),
     "output_header": ("outputHeader", lambda value: value),
     "unordered": ("unordered", lambda value: value or None),
@@ -51,14 +53,14 @@ FIELDS: dict[str, tuple[str, Callable[[Any], object]]] = {
     "env": ("env", lambda value: dict(value)),
     "copies": ("copies", lambda value: value),
     "keep": ("keep", lambda value: duration(value)),
-    "file_columns": ("fileColumns", lambda value: list(value)),
+    "file_columns": ("fileColumns", lambda value: list(LIST_ITEMS.within(value, "file_columns"))),
     "cache": ("cache", lambda value: value or None),
     "refresh": ("refresh", lambda value: value or None),
     "from_job": ("fromJob", lambda value: value),
     "file_from": ("fileFrom", lambda value: value),
     "each": ("each", lambda value: value),
     "after": ("after", lambda value: value),
-    "grid": ("grid", lambda value: list(value)),
+    "grid": ("grid", lambda value: list(LIST_ITEMS.within(value, "grid"))),
     "copy_files": ("copyFiles", lambda value: value or None),
     "here": ("here", lambda value: directory(value)),
     "name": ("name", lambda value: value),

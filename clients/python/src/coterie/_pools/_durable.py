@@ -13,6 +13,7 @@ from .._files._archive import Tree
 from .._files._uploads import Uploads
 from .._jobs._job import Job, duration
 from .._jobs._map_results import MAP_LEAF
+from .._limits import SHARDS
 from .._protocol import FRAME, STREAM_BYTES, VALUES, Batch, encode
 from .._shipping import _python_check
 from .._shipping._environment import Environment
@@ -21,12 +22,12 @@ from .._shipping._options import WorkerOptions
 from .._shipping._packing import PackedFunction
 from .._state._values import Part, Value, total_size
 from ._batching import MAX_BYTES
-from ._lane import MAX_SHARDS
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 _Call = tuple[tuple[Part, Part, Part], tuple[Value, ...]]
+_TOO_MANY = f"a job has at most {SHARDS.maximum:,} calls: let each call take several items"
 
 
 class Maps:
@@ -52,6 +53,8 @@ class Maps:
         """
         if not iterables:
             raise TypeError("map needs at least one iterable")
+        if all(map(SHARDS.is_exceeded_by, iterables)):
+            raise ValueError(_TOO_MANY)
         environment = Environment(options, returns_files=return_files, is_durable=True, is_cached=cache)
         environment.begin()
         calls = list(_pickled(PackedFunction(environment.packer, fn), environment, zip(*iterables, strict=False)))
@@ -91,8 +94,8 @@ def _pickled(function: PackedFunction, environment: Environment, items: Iterable
     callable_, common = store.whole(function.function), store.whole(function.definitions)
     store.use(callable_, common)  # Marks them as shared even for one item, so the job's files never depend on the count.
     for index, args in enumerate(items):
-        if index == MAX_SHARDS:
-            raise ValueError(f"a job has at most {MAX_SHARDS:,} calls: let each call take several items")
+        if index == SHARDS.maximum:
+            raise ValueError(_TOO_MANY)
         arguments, definitions = function.call((args, {}))
         if len(arguments) > STREAM_BYTES // 2:
             arguments = store.whole(arguments)

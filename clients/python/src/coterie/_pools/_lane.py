@@ -19,6 +19,7 @@ from .._files._archive import Content, Tree
 from .._jobs._feeding import KEEPALIVE_SECONDS, FedJob, discard, is_abandoned
 from .._jobs._job import Job, job_path
 from .._jobs._result_stream import ResultStream
+from .._limits import SHARDS
 from .._protocol import DIRECTORY, FILES, FRAME, LEAF, STREAM_BYTES
 from .._replies._printing import RELAY_SECONDS
 from .._results import ShardResult
@@ -33,7 +34,7 @@ if TYPE_CHECKING:
 
 _Files = tuple[Tree, list[Layer]]
 #: An executor moves on to a new job at the limit of shards, or before the job's record, which grows with each request, gets large.
-MAX_SHARDS = 1_000_000
+MAX_SHARDS = SHARDS.maximum
 _MAX_REQUESTS = 20_000
 RESULT_THREAD = "coterie-results"
 #: On a slow link, a larger request may take so long that the job needs keepalives beside it.
