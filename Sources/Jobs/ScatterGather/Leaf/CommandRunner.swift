@@ -250,18 +250,26 @@ final class CommandRunner: ShardRunner {
     }
 
     private func finish(_ task: ShardTask, _ result: ShardTask.Result) {
-        var result = result
         workspace.isAbandoned = isStuck
         if let keeper = keeper.take() {
             keeper.close()
             if !isStuck { checkpoints?.place.clear() }
         }
-        do {
-            let written: [RawPath] = try isStuck ? [] : (bundle.take()?.remove() ?? []) + workspace.tidy()
-            result.facts.noteDiscarded(written.filter { $0.text != spec.checkpoint })
-        } catch {
-            onGiveUp?("cannot restore the working directory: \(error.message)", "")
+        guard !isStuck else { return report(result, of: task) }
+        // Removing many files takes minutes, and a leaf whose loop stood still for so long would count as stuck.
+        loop.blocking { [bundle = bundle.take(), workspace] in
+            Result { () throws(CoterieError) -> [RawPath] in try (bundle?.remove() ?? []) + workspace.tidy() }
+        } then: { [self] written in
+            var result: ShardTask.Result = result
+            switch written {
+            case .success(let paths): result.facts.noteDiscarded(paths.filter { $0.text != spec.checkpoint })
+            case .failure(let error): onGiveUp?("cannot restore the working directory: \(error.message)", "")
+            }
+            report(result, of: task)
         }
+    }
+
+    private func report(_ result: ShardTask.Result, of task: ShardTask) {
         current = nil
         process = nil
         onEnd?(task, result)
