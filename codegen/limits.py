@@ -110,7 +110,7 @@ SECTIONS: dict[str, list[Limit]] = {
         Limit("putJobs", 16_384, "jobs in one put", "put them in several batches"),
         Limit("batchJobs", 1_024, "jobs in one reserve or HTTP request", "send them in several batches", in_python=True),
         Limit("watchedQueues", 4_096, "queues that a worker watches"),
-        Limit("lockNameBytes", 512, "length of the name of a lock or its holder"),
+        Limit("lockNameBytes", 512, "length of the name of a lock or its holder", note="`elect` takes names of 200 bytes, and the HTTP API adds a prefix to the holder"),
         Limit("lockInfo", 16, "pairs of information about a lock's holder"),
         Limit("lockInfoBytes", KIB, "length of a key or value in a lock holder's information"),
     ],

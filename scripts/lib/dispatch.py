@@ -28,6 +28,7 @@ COMMANDS = {
         "latency": ("bench.latency", "small jobs, chains, Python calls and queue cycles with 1 ms links and 5 ms syncs"),
         "scale-out": ("bench.scale_out", "the efficiency of a scatter job on 1 to 12 hosts, beside xargs"),
         "workers": ("bench.workers", "what 10, 30 and 60 worker nodes cost the leader"),
+        "limits": ("bench.limits", "what input near and far above each limit costs"),
         "growth": ("bench.growth", "what jobs cost on an old cluster and on hosts with 128 cores"),
         "python": ("bench.python", "the Python executor beside Dask, Ray and ProcessPoolExecutor"),
         "workloads": ("bench.workloads", "pods during agent restarts, singleton pods, and many pods"),

@@ -32,7 +32,7 @@ public struct CronSchedule: Hashable, Sendable {
 
     /// Reads `*/15 8-18 * * mon-fri`, `@daily` or `@every 1h30m`. Nil if the text is no schedule.
     public init?(_ text: String) {
-        guard text.utf8.count <= 256 else { return nil }
+        guard text.utf8.count <= Limit.scheduleBytes.maximum else { return nil }
         var fields = (CronSchedule.macros[text] ?? text).split { $0 == " " || $0 == "\t" }
         period = fields.count == 2 && fields[0] == "@every" ? CronSchedule.seconds(in: fields[1]) : nil
         if period != nil { fields = ["*", "*", "*", "*", "*"] }

@@ -381,7 +381,7 @@ public final class JobFeeder {
 
     private func header() throws(CoterieError) -> [UInt8] {
         guard format.headerLines > 0 else { return [] }
-        guard let header = sharder.header, header.end <= head.count else {
+        guard let header = sharder.header, header.end <= min(head.count, JobFeeder.headerLimit) else {
             throw CoterieError(
                 .tooLarge, "the input's header is longer than \(JobFeeder.headerLimit >> 20) MiB",
                 hint: "check its line endings")
