@@ -118,7 +118,11 @@ def check_all_kinds_of_work(desk, hosts, service):
         line = f"coterie scatter --on kubernetes.io/hostname={host.name} --lines 50000 --leaf cat"
         desk.run(f"set -o pipefail; seq 100000 | {line} | cmp - <(seq 100000)")
         host.run(elsewhere("host") + f"echo {host.name} | coterie queue put mail --address unix:{NODE}/data/agent.sock")
-    assert [desk.json("coterie queue reserve mail")["body"] for _ in hosts] == [host.name + "\n" for host in hosts]
+    for host in hosts:
+        job = desk.json("coterie queue reserve mail")
+        assert job["body"] == host.name + "\n"
+        # Once its reservation has ended, `status` would list the queue as without workers.
+        desk.run(f"coterie queue delete {job['id']} --lease {job['lease']}")
     assert desk.run(f"seq 3 | {service}") == "True\n" * 3
 
 
