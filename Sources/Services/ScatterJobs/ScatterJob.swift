@@ -255,7 +255,9 @@ public struct ScatterJobUpdate: TaggedRecord, Sendable {
     public init(of whole: ScatterJob, segments: Int, batches: Int, withRows: Bool = false, now: UInt64) {
         job = whole
         self.now = now
-        (job.rootPod, job.leafPod) = (nil, whole.leafPodForFollowers)
+        // The root learns from this empty pod that the job ``ScatterJob/watchesStarts``.
+        job.rootPod = whole.watchesStarts ? PodSpec(name: "root", containers: []) : nil
+        job.leafPod = whole.leafPodForFollowers
         // A node replaces references to cached results with the results themselves when a follower reads them. So
         // followers do not need these fields, which older releases could not decode.
         job.referred = []
