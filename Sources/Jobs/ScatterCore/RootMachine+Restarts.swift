@@ -97,6 +97,6 @@ extension RootMachine {
         if let fault = fault(during: loss.attempt) { return fault }
         guard let pod = loss.pod else { return nil }
         if let end = placement?.podEnds[pod] { return "its leaf was ended: \(end)" }
-        return outages.isOverdue(pod) ? "its leaf did not answer for the grace period" : nil
+        return outages.isOverdue(pod) ? "its leaf was lost, and did not return within the grace period" : nil
     }
 }

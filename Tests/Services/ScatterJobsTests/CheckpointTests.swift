@@ -81,7 +81,7 @@ extension JobBench {
 
     @Test(arguments: [(3, 2, true), (1, 2, false), (2, 2, false), (3, 201, false)] as [(UInt64, Int, Bool)])
     func onlyNewContentOfAnEarlyAttemptResetsTheLosses(content: UInt64, number: Int, resets: Bool) {
-        var bench = JobBench { $0.spec.checkpoint = "state" }
+        var bench = JobBench(level: FeatureLevel.checkpointProgress) { $0.spec.checkpoint = "state" }
         bench.send(.claim)
         for serial in 1...2 {
             bench.report(attempt: 1, serial: serial, basis: CheckpointVersion.absent, content: UInt64(serial))

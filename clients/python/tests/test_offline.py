@@ -56,6 +56,16 @@ def test_when_a_request_fails(events: str) -> None:
     assert failures.is_final
 
 
+@pytest.mark.parametrize(("is_work", "seconds"), [(True, 3600), (False, 30)])
+def test_work_under_way_waits_an_hour_for_a_leader(is_work: bool, seconds: int) -> None:
+    """The other node is stopped."""
+    failures = Failures(30, waits_offline=is_work)
+    for now in range(seconds + 1):
+        assert not failures.is_final
+        failures.add("ab"[now % 2], coterie.CoterieError("noCluster" if now % 2 else "noLeader", ""), "ab", False, now)
+    assert failures.is_final
+
+
 def job_of(pool: coterie.Executor) -> str:
     (lane,) = pool._dispatcher._lanes
     assert lane.job
