@@ -15,6 +15,33 @@ import Wire
         return watches
     }
 
+    nonisolated(nonsending) private func turn(_ loop: EventLoop, until isDone: () -> Bool) async {
+        for _ in 0..<1_000 where !isDone() { await loop.sleep(.milliseconds(1)) }
+    }
+
+    @Test func newWatchersOfEventsTakeTurnsAndLeaveTheLoopToOthers() throws {
+        try onLoop { loop in
+            let watches = try self.watches(loop)
+            for _ in 0..<1_000 { watches.publish(NodeEvent(kind: "user", subject: .null), now: loop.now) }
+            var counts = [Int](repeating: 0, count: 50)
+            var (inTurn, longestTurn, longestLead) = (0, 0, 0)
+            watches.respondItem = { id, _ in
+                if inTurn == 0 { loop.beforeWaiting { inTurn = 0 } }
+                inTurn += 1
+                counts[Int(id.channel)] += 1
+                longestTurn = max(longestTurn, inTurn)
+                longestLead = max(longestLead, counts[0] - counts[49])
+            }
+            for channel: UInt32 in 0..<50 {
+                watches.start(
+                    RequestID(connection: 1, channel: channel), .events(after: 0, follows: true), authority: .operator)
+            }
+            await self.turn(loop) { counts.allSatisfy { $0 == 1_000 } }
+            #expect(counts.allSatisfy { $0 == 1_000 })
+            #expect(longestTurn < 25_000 && longestLead < 200)
+        }
+    }
+
     /// A receiver that does not read is cut off while a change is told to all; its other watches must not come back with it.
     @Test func watchesOfAConnectionThatIsCutOffAreGone() throws {
         try onLoop { loop in
@@ -39,6 +66,7 @@ import Wire
             for _ in 0..<10 { watches.publish(NodeEvent(kind: "user", subject: .null), now: loop.now) }
             watches.respondItem = { id, _ in watches.connectionClosed(id.connection) }
             watches.start(RequestID(connection: 1, channel: 1), .events(after: 0, follows: true), authority: .operator)
+            await self.turn(loop) { watches.count == 0 }
             #expect(watches.count == 0)
         }
     }
@@ -55,16 +83,19 @@ import Wire
             watches.respondMissed = { missed.append($1) }
             watches.start(RequestID(connection: 1, channel: 1), .pods, authority: .operator)
             watches.start(RequestID(connection: 2, channel: 1), .events(after: 0, follows: true), authority: .operator)
-            for number in 1...5_000 {
-                watches.publish(NodeEvent(kind: "user", subject: .null), now: loop.now)
+            watches.publish(NodeEvent(kind: "user", subject: .null), now: loop.now)
+            await self.turn(loop) { items[2] != nil }
+            for number in 2...5_000 {
                 isBehind = true
-                version = UInt8(min(number, 8))
+                watches.publish(NodeEvent(kind: "user", subject: .null), now: loop.now)
+                version = UInt8(min(number - 1, 8))
                 watches.changed([.pods])
             }
             #expect(items.mapValues(\.count) == [1: 1, 2: 1])
             isBehind = false
             watches.drained(1)
             watches.drained(2)
+            await self.turn(loop) { items[2]?.count == 5_000 - 511 }
             #expect(items[1] == [[0], [8]] && items[2]?.count == 5_000 - 511)
             #expect(missed.count == 2 && missed[0].contains("left out: 7") && missed[1].hasPrefix("events 2 to 512 "))
         }
