@@ -103,4 +103,6 @@ public enum FeatureLevel {
     public static let guestWork: Int = 8
     /// Jobs and workloads are strict unless they say otherwise, and a strict job runs under the checked shell.
     public static let strictByDefault: Int = 8
+    /// The root and the leaves of a new job send their node heartbeats, and are replaced without them.
+    public static let heartbeats: Int = 8
 }

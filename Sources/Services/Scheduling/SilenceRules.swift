@@ -27,8 +27,3 @@ extension PodStatus {
         phase == .running && !containers.contains { if case .waiting = $0.state { !$0.isInit } else { false } }
     }
 }
-
-extension FeatureLevel {
-    /// The root and the leaves of a new job send their node heartbeats, and are replaced without them.
-    public static let heartbeats: Int = 8
-}
