@@ -152,3 +152,12 @@ def test_only_the_shard_that_kills_its_container_at_once_fails(worker):
     assert isinstance(outcomes(worker, "other")[0], int)
     problems = worker.cluster["n0"].client.json("status")["problems"]["items"]
     assert [problem["object"]["name"] for problem in problems if problem["kind"] == "restartingWorker"] == [worker.name]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("command", ["setup", "merge"])
+def test_a_command_that_always_kills_its_worker_fails_the_job(worker, command):
+    submit(worker, "j", "--index=1", "--leaf=true", f"--{command}", f"echo >{worker.fuse}; sleep 600")
+    done = worker.cluster["n0"].client.attempt("gather", "wait", "j", seconds=400)
+    assert done.returncode == 1 and f"lost 8 times in a row during the {command}" in done.stdout + done.stderr
+    assert worker.kills <= 9

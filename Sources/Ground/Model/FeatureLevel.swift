@@ -105,4 +105,6 @@ public enum FeatureLevel {
     public static let strictByDefault: Int = 8
     /// The root and the leaves of a new job send their node heartbeats, and are replaced without them.
     public static let heartbeats: Int = 8
+    /// A root reports slow leaves, and the starts of leaves and roots that come to nothing are bounded.
+    public static let watchedStarts: Int = 8
 }

@@ -22,10 +22,7 @@ extension ScatterJob {
         case .claim:
             guard !state.isTerminal else { return hasEnded }
             guard !awaitsSources else { return .refused(.conflict, "gather \(id) waits for its sources", hint: nil) }
-            if let end = countClaim() {
-                _ = finish(end, now: now)
-                return hasEnded
-            }
+            if let end = countClaim() { return finish(end, now: now) }
             epoch += 1
             status.running = 0
             status.slowLeaves = []

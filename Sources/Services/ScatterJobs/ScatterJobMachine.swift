@@ -93,8 +93,7 @@ public struct ScatterJobMachine: Sendable {
         let result: SchedulingResult = change(command.id) {
             $0.apply(command.action, now: now, level: level, loginChecksum: loginChecksum)
         }
-        // A claim is refused when it ends the job.
-        guard result == .done || wasRunning && !running.contains(command.id) else { return result }
+        guard result == .done else { return result }
         switch command.action {
         case .commit(let commit) where commit.cacheKeys != .absent: supersede(commit.superseded, by: command.id)
         // A job whose source (a job that it reads from) is unusable normally fails only after its client has sent

@@ -27,11 +27,6 @@ public struct SlowLeaf: TaggedRecord, Hashable, Sendable {
     var isValid: Bool { max(pod.utf8.count, node.utf8.count) <= Limits.nameBytes }
 }
 
-extension FeatureLevel {
-    /// A root reports slow leaves, and the starts of leaves and roots that come to nothing are bounded.
-    public static let watchedStarts: Int = 8
-}
-
 extension ScatterJob {
     /// Whether the job has the rules of ``FeatureLevel/watchedStarts``. They need a leader that replaces its pods.
     public var watchesStarts: Bool { createdAtLevel >= FeatureLevel.watchedStarts && rootPod != nil }

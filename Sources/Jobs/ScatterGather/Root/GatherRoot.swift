@@ -79,8 +79,10 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
 
     private func run() async throws(CoterieError) {
         let handle = try await openJob()
-        guard case .created(let epochs) = try await handle.send(.claim), let epoch = epochs.first.map({ Int($0) })
-        else {
+        let claim = try await handle.send(.claim)
+        // The claim has failed the job, because too many roots were lost.
+        guard claim != .done else { return }
+        guard case .created(let epochs) = claim, let epoch = epochs.first.map({ Int($0) }) else {
             throw CoterieError(.failed, "an answer of the wrong kind")
         }
         try await handle.refresh()
