@@ -6,7 +6,7 @@ extension LeafCensus {
     /// One line for the job's root and one for its leaves, if they are silent.
     public func silentPods(of id: String) -> [String] {
         guard let position = positions[id] else { return [] }
-        let silent: [PodRecord] = jobs[position].pods.filter { $0.canBeSpared && $0.status.reason == PodStatus.silent }
+        let silent: [PodRecord] = jobs[position].pods.filter { $0.status.reason == PodStatus.silent }
         let root: String = ScatterPods.rootName(id)
         return [("its root", silent.filter { $0.name == root }), ("a leaf", silent.filter { $0.name != root })]
             .compactMap { role, pods in

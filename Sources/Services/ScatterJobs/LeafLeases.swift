@@ -35,8 +35,8 @@ public struct LeafLeases: Equatable, Sendable {
     private static let shortestGrace: TimeSpan = .seconds(3)
     private static let renewalsPerGrace: Int = 10
     /// The safety margin after a lease expires: 1/`share` of the lease's length for a slower clock, plus `time` for the
-    /// leaf's heartbeat interval and for killing a command.
-    private static let margin: (share: Int, time: TimeSpan) = (20, .seconds(1))
+    /// node to notice that the leaf is stuck, and for killing a command.
+    private static let margin: (share: Int, time: TimeSpan) = (20, SilenceRules.fencingTime + .seconds(1))
 
     /// The leaves that may be running a command, by the names of their pods.
     public var leaves: [String: Leaf]

@@ -5,13 +5,18 @@ import Model
 /// Which pods of a node must send heartbeats.
 public struct SilenceRules: Sendable {
     public static let heartbeatInterval: TimeSpan = .seconds(2)
-    /// A pod's status shows a silence from this length on. No shorter silence ends a pod, whatever its limit.
+    /// A pod's status shows a silence from this length on. No shorter silence ends a pod, unless it is ``leased``.
     public static let noticeTime: TimeSpan = .seconds(10)
+    /// The silence that ends a ``leased`` pod whose lease may be over.
+    public static let fencingTime: TimeSpan = .seconds(5)
 
     /// For how long each pod may be silent, by its name.
     public var limits: [String: TimeSpan]
     /// False while the node has a fault or no leader. The rules for nodes apply then, and no silence counts.
     public var isHealthy: Bool
+    /// The leaves whose shards move when their lease of a shared directory ends. A stuck one cannot stop its command then,
+    /// so its silence always counts.
+    public var leased: Set<String> = []
 
     public init(limits: [String: TimeSpan], isHealthy: Bool) { (self.limits, self.isHealthy) = (limits, isHealthy) }
 }
