@@ -119,7 +119,9 @@ struct EvictionRule {
             guard ScatterPods.isLeaf(pod.name, of: job) else {
                 return cause == nil && pod.name != ScatterPods.rootName(job)
             }
-            return cause == nil && !hasWorkInProgress(pod) || !census.placesWithRoom(for: job).isEmpty
+            // A setup may have taken hours, and a new leaf on the same node would repeat it.
+            let hasSetup: Bool = pod.canBeSpared && view.scatter[job]?.spec.setup != nil
+            return cause == nil && !hasWorkInProgress(pod) && !hasSetup || !census.placesWithRoom(for: job).isEmpty
         }
         return Set(placed.map(\.uid) + others.map(\.uid))
     }
