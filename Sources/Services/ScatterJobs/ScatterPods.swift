@@ -261,7 +261,8 @@ public struct ScatterPods: Sendable {
         steps += delete(
             replaceable.filter {
                 $0.status.phase.isTerminal || unwanted.contains($0.uid)
-                    || $0.node == nil && $0.spec.nodeName != leaf.nodeName && !isUsable($0.spec.nodeName)
+                    || $0.node == nil && !isUsable($0.spec.nodeName)
+                        && $0.spec.nodeName != ($0.name == root.name ? job.rootPod : leaf)?.nodeName
             })
         var new: [PodSpec] = []
         if let pod = pods.first(where: { $0.name == root.name }) {
