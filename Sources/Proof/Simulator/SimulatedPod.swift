@@ -6,6 +6,7 @@ import Scheduling
 struct SimulatedPod {
     /// A container with this image runs, but makes the readiness probes of its pod fail.
     static let brokenImage: String = "broken"
+    private static let killSignal: Int32 = 9
 
     let record: PodRecord
     private(set) var lifecycle: PodLifecycle
@@ -13,6 +14,12 @@ struct SimulatedPod {
     /// When the pod's connections will have finished.
     var drainedAt: MonotonicTime?
     var isDrained: Bool = false
+    /// Whether the pod's present process ends only by SIGKILL.
+    var isFrozen: Bool = false
+    /// Whether the pod has a process that not even SIGKILL ends. Its container cannot end before that process.
+    var hasUnkillableProcess: Bool = false
+    /// The end of the container's program, while the container outlasts it.
+    private var heldExit: PodLifecycle.Event?
     private var generator: SeededGenerator
     private var pending: [(at: MonotonicTime, event: PodLifecycle.Event)] = []
     /// The image of each container's current process.
@@ -41,6 +48,16 @@ struct SimulatedPod {
     mutating func exit(isSuccess: Bool, now: MonotonicTime) {
         let run: Int = lifecycle.containers[0].runs
         post(.exited(0, run: run, code: isSuccess ? 0 : 137, reason: nil), now: now)
+        isRunning = false
+    }
+
+    mutating func reportUnkillableProcess(now: MonotonicTime) {
+        post(.unkillable(0, run: lifecycle.containers[0].runs), now: now)
+    }
+
+    mutating func releaseUnkillableProcess(now: MonotonicTime) {
+        hasUnkillableProcess = false
+        if let exit = heldExit.take() { post(exit, now: now) }
     }
 
     /// Continues from the checkpoint, as a new agent does. Probes and drains end with the agent that began them.
@@ -63,15 +80,20 @@ struct SimulatedPod {
         let due: [PodLifecycle.Event] = pending.filter { $0.at <= now }.map(\.event)
         pending.removeAll { $0.at <= now }
         for event in isAlive(now: now) ? due + [.tick] : [.sandboxLost(message: "its lease has ended")] {
+            if case .exited = event, hasUnkillableProcess {
+                heldExit = heldExit ?? event
+                continue
+            }
             for action in lifecycle.handle(event, now: now) { perform(action, now) }
             lifecycle.checkInvariants()
         }
-        isRunning = lifecycle.status.phase == .running
+        isRunning = lifecycle.status.phase == .running && heldExit == nil && lifecycle.containers[0].hasProcess
     }
 
     private mutating func perform(_ action: PodLifecycle.Action, _ now: MonotonicTime) {
         switch action {
         case .start(let container, let run):
+            isFrozen = false
             images[container] = lifecycle.containers[container].spec.image
             pending.append((time(after: 5..<60, now), .started(container, run: run)))
             // The pods of a scatter job end when their programs do: see ``SimulatedRoot`` and ``SimulatedLeaf``.
@@ -79,6 +101,7 @@ struct SimulatedPod {
             guard record.spec.restartPolicy == .never else { return }
             pending.append((time(after: 100..<1_500, now), .exited(container, run: run, code: 0, reason: nil)))
         case .signal(let container, let run, let signal):
+            guard !isFrozen || signal == SimulatedPod.killSignal else { return }
             pending.append((time(after: 5..<180, now), .exited(container, run: run, code: 128 + signal, reason: nil)))
         case .probe(let container, let run, let kind, _):
             // The result is that of the probe's beginning. Some answers take longer than a whole update.

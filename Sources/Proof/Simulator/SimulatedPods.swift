@@ -56,10 +56,14 @@ final class SimulatedPods {
         schedule()
     }
 
-    func exit(_ key: RunKey, isSuccess: Bool) {
-        pods[key]?.exit(isSuccess: isSuccess, now: clock())
+    /// Lets something happen to the pod's processes.
+    func change(_ key: RunKey, _ action: (inout SimulatedPod, MonotonicTime) -> Void) {
+        guard let index = pods.index(forKey: key) else { return }
+        action(&pods.values[index], clock())
         schedule()
     }
+
+    func exit(_ key: RunKey, isSuccess: Bool) { change(key) { $0.exit(isSuccess: isSuccess, now: $1) } }
 
     /// Lets everything happen that is due. Call it only while the agent runs.
     func advance(due: MonotonicTime) throws {

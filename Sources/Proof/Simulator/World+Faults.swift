@@ -32,7 +32,7 @@ extension World {
         let busy: [SimulatedLeaf] = scatter.leaves.filter { !$0.running.isEmpty }
         guard !sides.contains(1), let leaf = busy.randomElement(using: &generator) else { return }
         isolate(leaf.place.host)
-        schedule(after: random(1_000_000..<7_000_000), .later { [weak self] in self?.heal() })
+        schedule(after: random(1_000_000..<12_000_000), .later { [weak self] in self?.heal() })
     }
 
     /// The node returns as soon as the cluster has given up one of its pods, so that its next read sees that pod marked.

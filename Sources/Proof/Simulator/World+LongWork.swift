@@ -58,7 +58,7 @@ extension World {
         ask(client, .scheduling(.createPods(pods, owner: owner))) { _ in }
     }
 
-    /// Submits the sweep, or a job with a shard for each node, and reads it after the faults.
+    /// Submits the job of a sweep or a hang, or one with a shard for each node, and reads it after the faults.
     func submitLongJob(_ client: SimulatedClient) throws {
         if let submission = scatter.submissions[client.index] {
             guard client.active == 0, isPeaceful || submission.stage != .reading else { return }
@@ -72,8 +72,11 @@ extension World {
         job.spec.sharesSlots = settings.sweep?.sharesSlots ?? true
         job.owner = ScatterScene.owners[0]
         job.key = client.generator.next() | 1
-        scatter.submissions[client.index] = Submission(job, shards: settings.sweep?.shards ?? hosts.count)
-        scatter.ownerOfJob[job.key] = job.owner
+        let submission: Submission =
+            settings.hang?.submission(job, hosts: hosts)
+            ?? Submission(job, shards: settings.sweep?.shards ?? hosts.count)
+        scatter.submissions[client.index] = submission
+        scatter.ownerOfJob[job.key] = submission.job.owner
     }
 
     /// Requires that the same processes run after `span` as in `before`, and then continues.

@@ -63,6 +63,7 @@ extension World {
         /// Leaves that ended themselves because their lease ran out while they ran a shard. Only jobs in a shared
         /// directory (`here`) have such leases.
         public var fencedLeaves: Int = 0
+        public var frozenProcesses: Int = 0
         public var emptiedNodes: Int = 0
         public var unfitNodes: Int = 0
         /// Nodes that the cluster gave up for a lasting fault.
@@ -149,6 +150,7 @@ extension World {
             a.dismissedLeaves += b.dismissedLeaves
             a.silentLeaves += b.silentLeaves
             a.fencedLeaves += b.fencedLeaves
+            a.frozenProcesses += b.frozenProcesses
             a.emptiedNodes += b.emptiedNodes
             a.unfitNodes += b.unfitNodes
             a.givenUpNodes += b.givenUpNodes

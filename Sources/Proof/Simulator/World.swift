@@ -129,6 +129,8 @@ public final class World {
         schedule(after: .milliseconds(Int64(200 + generator.next() % 800)), .fault)
         if let sweep = settings.sweep {
             after(.seconds(1)) { try $0.awaitEnd(of: sweep) }
+        } else if let hang = settings.hang {
+            after(.seconds(1)) { try $0.awaitEnd(of: hang) }
         } else if settings.hasLongWork {
             after(.seconds(1)) { try $0.awaitLongWork() }
         } else if settings.lastingFaults.isEmpty {
@@ -143,6 +145,7 @@ public final class World {
         planLevels()
         planCopies()
         planScatterJobs()
+        planFreezes()
     }
 
     /// Runs all stages. Throws a ``Violation`` that names the seed. A trap names it on standard error.

@@ -41,7 +41,11 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     public var endsWithLostHost: Bool = false
     /// The one job of a run in which only commands fail.
     public var sweep: Sweep?
-    var hasLongWork: Bool { !passingFaults.isEmpty || sweep != nil }
+    /// The one job of a run in which only a single process freezes.
+    public var hang: Hang?
+    /// The kinds of process that freeze for good beside the other faults. Each time, the first kind that exists is taken.
+    public var freezes: [Freeze] = []
+    var hasLongWork: Bool { !passingFaults.isEmpty || sweep != nil || hang != nil }
     public var silentNodeGrace: TimeSpan = .seconds(60)
     public enum Damage: String, Sendable {
         case none
@@ -255,7 +259,7 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
                 upgrade.map { "upgrade \($0.from) to \($0.to)" }, copies > 0 ? "copies" : nil,
                 isHealthy ? "none" : nil, losses > 0 ? "dead voters" : nil, syncTime > .zero ? "slow disks" : nil,
                 reflections > 0 ? "reflections" : nil, queueMemory.map { "queues of \($0) bytes" },
-                sweep?.description,
+                sweep?.description, hang?.description, freezes.first.map { "frozen \($0)" },
             ].compactMap { $0 } + lastingFaults.map { "lasting \($0)" } + passingFaults.map { "passing \($0)" }
         return """
             \(nodes) nodes (\(founders) expect \(expect)), \(clients) clients, loss \(loss), duplication \(duplication), strays \(strays), \

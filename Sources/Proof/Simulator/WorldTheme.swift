@@ -39,6 +39,10 @@ public enum WorldTheme: String, Sendable, CaseIterable {
     case sweeps
     /// Scatter jobs with checkpoints, which are also updated while they run: see `Scatter/SimulatedKeeper.swift`.
     case checkpoints
+    /// A job in which one process freezes for good, or only looks frozen: see `Scatter/World+Hangs.swift`.
+    case hangs
+    /// Scatter jobs whose processes freeze for good beside all other faults: see `Scatter/World+Freezes.swift`.
+    case frozen
 }
 
 extension WorldSettings {
@@ -86,10 +90,14 @@ extension WorldSettings {
             syncTime = .milliseconds(10)
         case .scatter: submitScatterJobs(seed)
         case .chains: chainScatterJobs(seed)
-        case .checkpoints:
-            let worlds: [UInt64] = [1, 4, 14, 6, 9, 8]
-            submitScatterJobs(seed &* 16 &+ worlds[Int(seed % 6)])
-            (keepsCheckpoints, cores, chaos) = (true, 2, .seconds(10))
+        case .checkpoints: keepCheckpoints(seed)
+        case .frozen: freezeProcesses(seed)
+        case .hangs:
+            self = .quiet(seed: seed)
+            hang = Hang(seed: seed)
+            keepsCheckpoints = hang?.hasCheckpoints == true
+            (scatterJobs, clients, cores, storageBudget, timeout) = (true, 1, 2, 1 << 20, .seconds(150))
+            silentNodeGrace = Hang.grace
         case .lasting: keepFaults(seed)
         case .passing: passFaults(seed)
         case .unequalDisks: makeDisksUnequal(seed)
@@ -184,6 +192,22 @@ extension WorldSettings {
         var generator = SeededGenerator(seed: seed)
         cores = Int.random(in: 1...2, using: &generator)
         storageBudget = Int.random(in: 2_000...3_000, using: &generator)
+    }
+
+    private mutating func keepCheckpoints(_ seed: UInt64) {
+        let worlds: [UInt64] = [1, 4, 14, 6, 9, 8]
+        submitScatterJobs(seed &* 16 &+ worlds[Int(seed % 6)])
+        (keepsCheckpoints, cores, chaos) = (true, 2, .seconds(10))
+    }
+
+    /// Sets up frozen processes in the worlds of `scatter` and `checkpoints`. Any 45 consecutive seeds try each kind of
+    /// process in each of them.
+    private mutating func freezeProcesses(_ seed: UInt64) {
+        let worlds: [UInt64] = [1, 0, 3, 4, 6, 12, 14]
+        if seed % 9 < 7 { submitScatterJobs(seed &* 16 &+ worlds[Int(seed % 9)]) } else { keepCheckpoints(seed / 9) }
+        let kinds: [Freeze] = Freeze.allCases
+        freezes = [kinds[Int(seed % UInt64(kinds.count))], seed % 2 == 0 ? .root : .leaf]
+        timeout = timeout + World.writerHang
     }
 
     /// Sets up a simulation of scatter jobs that read each other's results. Each number in `worlds` selects one

@@ -222,6 +222,14 @@ struct BulkSimulationTests {
         #expect(total.refusedCheckpoints > 0 && total.replacedRoots > 0, "\(total)")
     }
 
+    /// Each cause of a hang once, and each kind of frozen process beside other faults.
+    @Test func jobsGetPastFrozenProcesses() {
+        let alone = statistics(of: .hangs, 0..<16)
+        #expect(alone.frozenProcesses >= 6 && alone.replacedRoots > 0, "\(alone)")
+        let together = statistics(of: .frozen, 0..<5)
+        #expect(together.frozenProcesses >= 5 && together.committedShards > 0, "\(together)")
+    }
+
     /// Nodes give up copies and results under pressure, but none that is still needed.
     @Test func unequalDisksLoseNoProtectedResult() {
         var total = statistics(of: .unequalDisks, 0..<4)

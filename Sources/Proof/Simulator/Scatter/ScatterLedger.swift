@@ -87,7 +87,9 @@ struct ScatterLedger {
             }
         case (.commit(let commit), .refused): if !isNewest(commit.epoch, of: id) { statistics.fencedCommits += 1 }
         case (.finish(let epoch, let end), .done):
-            try checkIsNewest(epoch, of: id)
+            // At a deadline, the leader may end a run that has had no root. No root has claimed that epoch.
+            let isUnclaimed: Bool = epoch == 0 || epoch > jobs[id]?.epoch ?? .max
+            if !isUnclaimed || !end.deadlinePassed { try checkIsNewest(epoch, of: id) }
             guard end.state == .succeeded, let last = jobs[id], !last.isIntermediate else { break }
             for (id, job) in jobs where last.earlierStages.contains(job.key) { jobs[id]?.hasFinalStage = true }
         case (.release(let withResults), .done):

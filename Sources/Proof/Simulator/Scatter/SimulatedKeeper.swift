@@ -24,6 +24,11 @@ final class SimulatedKeeper {
         machine = CheckpointMachine(
             shard: shard, run: job.run, attempt: task.attempt, pod: pod, pace: SimulatedKeeper.pace)
     }
+
+    var comparesContent: Bool { job.createdAtLevel >= FeatureLevel.checkpointProgress }
+    var hasProgressed: Bool {
+        comparesContent && machine.hasStoredNewContent && (!machine.followsOutput || job.continuesAfterOutput)
+    }
 }
 
 extension World {
@@ -49,7 +54,7 @@ extension World {
             return try then()
         }
         if keeper.afterEnd == nil {
-            if !hasResult { save(keeper) }
+            if !hasResult, leaf.command?.health == .sound { save(keeper) }
             keeper.machine.ended(hasResult: hasResult)
         }
         keeper.afterEnd = then
@@ -60,7 +65,7 @@ extension World {
         _ action: @escaping (World) throws -> Void
     ) {
         onMachine(leaf.place.host, after: random(500..<microseconds)) {
-            if $0.isAlive(leaf), leaf.keeper === keeper { try action($0) }
+            if $0.isActive(leaf), leaf.keeper === keeper { try action($0) }
         }
     }
 
@@ -98,13 +103,18 @@ extension World {
             shard: shard, writer: generator.next(), restored: stored?.blobs.first?.digest,
             followsOutput: earlier?.followsOutput ?? false)
         keeper.machine.began(from: stored, now: hosts[leaf.place.host].localTime(now))
-        let span: TimeSpan = random(20_000..<(!isCalm && chance(0.3) ? 3_000_000 : 150_000))
-        finishWork(at: leaf, as: .exited(isCalm || chance(0.7) ? 0 : 1), after: span)
+        startCommand(at: leaf)
+        if let hang = settings.hang, !isPeaceful {
+            work(on: keeper.shard, in: hang, at: leaf)
+        } else {
+            let span: TimeSpan = random(20_000..<(!isCalm && chance(0.3) ? 3_000_000 : 150_000))
+            finishWork(at: leaf, as: .exited(isCalm || chance(0.7) ? 0 : 1), after: span)
+        }
         try tend(keeper, at: leaf)
     }
 
     private func save(_ keeper: SimulatedKeeper) {
-        if chance(0.02) {
+        if settings.hang == nil, chance(0.02) {
             keeper.state?.followsOutput = true
             keeper.machine.wroteOutput()
         }
@@ -114,14 +124,18 @@ extension World {
 
     private func tend(_ keeper: SimulatedKeeper, at leaf: SimulatedLeaf) throws {
         if let task = leaf.tasks[keeper.task] { keeper.machine.adopted(as: task.attempt) }
-        if keeper.afterEnd == nil, chance(0.1) { save(keeper) }
+        if keeper.afterEnd == nil, leaf.command?.health == .sound, chance(0.1) { save(keeper) }
         switch keeper.machine.nextStep(now: hosts[leaf.place.host].localTime(now)) {
         case .send(let report):
             send(report, of: keeper, at: leaf) { world, answer in
                 guard keeper.machine.answered(answer, now: world.hosts[leaf.place.host].localTime(world.now)),
                     let task = leaf.tasks[keeper.task]
                 else { return }
-                try world.change(leaf) { machine, _ in machine.checkpointStored(by: task.attempt) }
+                leaf.tasks[keeper.task]?.hasProgressed = keeper.hasProgressed
+                let isProgress: Bool = keeper.hasProgressed || !keeper.comparesContent
+                try world.change(leaf) { machine, _ in
+                    machine.checkpointStored(by: task.attempt, isProgress: isProgress)
+                }
             }
         case .upload(let mark):
             let upload: CheckpointMachine.Upload = try upload(mark, of: keeper, through: leaf.place.host)
@@ -129,13 +143,14 @@ extension World {
             soon(keeper, at: leaf, within: !isCalm && chance(0.1) ? 2_000_000 : 15_000) {
                 keeper.machine.uploaded(upload, now: $0.hosts[leaf.place.host].localTime($0.now))
             }
-        case .stopCommand: finishWork(at: leaf, as: .cancelled, after: .zero)
+        case .stopCommand: stopCommand(at: leaf, as: .cancelled, wait: .zero)
         case nil:
             guard let afterEnd = keeper.afterEnd, keeper.machine.isDone else { break }
             (leaf.keeper, keeper.afterEnd) = (nil, nil)
             return try afterEnd()
         }
-        soon(keeper, at: leaf) { try $0.tend(keeper, at: leaf) }
+        let pause: Int64 = settings.hang == nil ? 15_000 : 400_000
+        soon(keeper, at: leaf, within: pause) { try $0.tend(keeper, at: leaf) }
     }
 
     private func upload(_ mark: CheckpointMark, of keeper: SimulatedKeeper, through i: Int) throws
@@ -149,6 +164,9 @@ extension World {
         scatter.checkpoints.versions[blob.digest] = keeper.newest
         var file = StoredCheckpoint()
         (file.blobs, file.bytes) = ([blob], SimulatedKeeper.fileBytes)
+        if keeper.comparesContent {
+            file.fingerprint = settings.hang?.cause == .sameCheckpoint ? 1 : UInt64(scatter.marks.count)
+        }
         return isCalm || chance(0.9) ? .stored(file) : .abandoned
     }
 

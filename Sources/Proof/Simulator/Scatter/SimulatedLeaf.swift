@@ -17,6 +17,7 @@ final class SimulatedLeaf {
         var attempt: AttemptID
         var outcome: AttemptOutcome = .cancelled
         var value: UInt64 = 0
+        var hasProgressed: Bool = false
         var isBodySent: Bool = false
     }
 
@@ -30,6 +31,10 @@ final class SimulatedLeaf {
     var tasks: [LeafTaskID: Task] = [:]
     /// The tasks that were passed to the program, which works on the first one.
     var running: [LeafTaskID] = []
+    /// The process that runs the first of them.
+    var command: SimulatedCommand?
+    /// Whether a command has outlasted SIGKILL, so that the program takes no more shards.
+    var hasStuckProgram: Bool = false
     var window: Int = 1
     /// A generation counter that rises whenever the program begins or abandons a shard. A scheduled end of a shard is
     /// ignored if the counter has changed since.
@@ -54,11 +59,15 @@ final class SimulatedLeaf {
     /// When the state machine wants to be woken, by the host's clock.
     var wakeAt: MonotonicTime?
     var beatAt: MonotonicTime = .zero
+    /// When the next heartbeat to its node is due.
+    var nodeBeatAt: MonotonicTime = .zero
     /// When the process is stopped, once its pod is gone.
     var stopsAt: MonotonicTime?
     /// Whether the leaf is exempt from the check that two leaves never run the same shard at once. It becomes exempt
     /// when its host is paused or its pod is told to stop.
     var isExempt: Bool = false
+    /// A frozen leaf handles nothing, but its command runs on until the pod is killed.
+    var isFrozen: Bool = false
     var isGone: Bool = false
 
     init(pod: String, of jobID: String, at place: PodPlace, node: String) {
@@ -89,7 +98,9 @@ extension World {
         for leaf in scatter.leaves where !leaf.isGone {
             let host: SimulatedHost = hosts[leaf.place.host]
             if host.pausedUntil > now + World.shortPause { leaf.isExempt = true }
-            if oracle.replica.pods.contains(where: { $0.name == leaf.pod && $0.shouldStop }) { leaf.isExempt = true }
+            if !leaf.isFrozen, oracle.replica.pods.contains(where: { $0.name == leaf.pod && $0.shouldStop }) {
+                leaf.isExempt = true
+            }
             if !isAlive(leaf) {
                 end(leaf, isNoticed: host.isPowered)
             } else if host.pausedUntil <= now {
@@ -103,7 +114,10 @@ extension World {
         !leaf.isGone && hosts[leaf.place.host].isUp && hosts[leaf.place.host].life == leaf.place.life
     }
 
+    func isActive(_ leaf: SimulatedLeaf) -> Bool { isAlive(leaf) && !leaf.isFrozen }
+
     private func tend(_ leaf: SimulatedLeaf, hasPod: Bool) throws {
+        guard !leaf.isFrozen else { return hasPod ? () : end(leaf, isNoticed: true) }
         if !hasPod, leaf.stopsAt == nil {
             // A real pod is reported as gone only when its processes have ended, and a job in a shared directory
             // (`here`) relies on that. So only leaves of other jobs may outlive their pods.
@@ -112,12 +126,14 @@ extension World {
         if let time = leaf.stopsAt, time <= now {
             try change(leaf) { machine, _ in machine.stop(code: 143) }
             // A leaf in a shared directory must not outlive its pod, so its program gets no time.
-            if leaf.job?.spec.here != nil { try change(leaf) { machine, _ in machine.programStopped() } }
+            if leaf.job?.spec.here != nil, leaf.command?.health != .unkillable {
+                try change(leaf) { machine, _ in machine.programStopped() }
+            }
             if leaf.isGone { return }
         }
         if !isCalm, chance(0.001) {
             // The leaf crashes, and its pod starts the container again.
-            scatter.startedPods.remove(leaf.place)
+            restartContainer(of: leaf)
             leaf.root?.out.loseUnwritten()
             return end(leaf, isNoticed: true)
         }
@@ -127,6 +143,7 @@ extension World {
         let isCutOff: Bool = now - (hosts[leaf.place.host].detachedSince ?? now) >= settings.silentNodeGrace
         if leaf.root != nil, isCutOff || hasReplacedRoot(leaf) { try disconnect(leaf) }
         if leaf.root == nil, !isCutOff, !leaf.machine.isEnding { try dialRoot(for: leaf) }
+        try sendHeartbeat(from: leaf.place, next: &leaf.nodeBeatAt)
         let time: MonotonicTime = hosts[leaf.place.host].localTime(now)
         if let wakeAt = leaf.wakeAt, wakeAt <= time {
             leaf.wakeAt = nil
@@ -137,6 +154,19 @@ extension World {
             let conditions: LeafConditions = conditions(of: leaf)
             try change(leaf) { $0.beat(conditions, now: $1) }
         }
+    }
+
+    /// The leaf's own command kills it. Its pod starts it again.
+    func kill(_ leaf: SimulatedLeaf, skipsBackOff: Bool = false) {
+        guard isActive(leaf) else { return }
+        restartContainer(of: leaf, atOnce: skipsBackOff)
+        end(leaf, isNoticed: true)
+    }
+
+    private func restartContainer(of leaf: SimulatedLeaf, atOnce: Bool = true) {
+        scatter.startedPods.remove(leaf.place)
+        guard !atOnce || scatter.unkillable.contains(where: { $0.leaf === leaf }) else { return }
+        hosts[leaf.place.host].pods?.change(leaf.place.key) { $0.exit(isSuccess: false, now: $1) }
     }
 
     /// Ends the leaf's process.
@@ -162,7 +192,7 @@ extension World {
     }
 
     private func pass(to leaf: SimulatedLeaf, _ input: (inout LeafMachine, MonotonicTime) -> Void) throws {
-        guard isAlive(leaf) else { return }
+        guard isActive(leaf) else { return }
         input(&leaf.machine, hosts[leaf.place.host].localTime(now))
         while let effect = leaf.machine.nextEffect() { try carryOut(effect, of: leaf) }
         if !leaf.machine.awaitsRecord { leaf.hasTurnWithoutSlot = false }
@@ -173,7 +203,7 @@ extension World {
             leaf.awaitsEndOfTurn = false
             try pass(to: leaf) { machine, _ in machine.turnEnded() }
         }
-        guard isAlive(leaf) else { return }
+        guard isActive(leaf) else { return }
         leaf.machine.checkInvariants()
         if leaf.owesAnswerToRecall { throw Violation("\(leaf.pod) does not answer a recall") }
     }
@@ -210,15 +240,13 @@ extension World {
         case .setUp(let job):
             leaf.job = job
             leaf.keeper = nil
+            leaf.command = nil
             leaf.running = []
             leaf.work += 1
             leaf.window = 1
             closeSlots(of: leaf)
             leaf.isSetUp = false
-            later(leaf, 1_000..<(chance(0.1) ? 600_000 : 30_000)) { machine, _ in
-                leaf.isSetUp = true
-                machine.didSetUp(job)
-            }
+            setUp(job, at: leaf)
         case .dialSlots: dialSlots(for: leaf, after: random(100..<2_000))
         case .slot(let request): if let slots = leaf.slots { write(request, to: slots.out) }
         case .create(let id, let order): leaf.tasks[id] = .init(shard: order.shard, attempt: order.attempt)
@@ -237,24 +265,19 @@ extension World {
             // Cancel the running shard only if the job starts a process for each shard. With `streamLeaf`, one
             // long-running process answers all shards, and cannot abandon one.
             if leaf.running.first == id, leaf.job?.spec.streamLeaf == false, !leaf.machine.isEnding {
-                finishWork(at: leaf, as: .cancelled, after: random(100..<40_000))
+                stopCommand(at: leaf, as: .cancelled, wait: grace)
             }
-        case .stopProgram:
-            // The program finishes no shard any more, but keeps its slot until it has saved its work.
-            leaf.work += 1
-            try storeLastCheckpoint(at: leaf, hasResult: false) { [unowned self] in
-                later(leaf, 100..<(!isCalm && chance(0.2) ? 2_000_000 : 40_000)) { machine, _ in
-                    machine.programStopped()
-                }
-            }
+        case .stopProgram: try stopProgram(at: leaf)
         case .advance: leaf.machine.advance(conditions(of: leaf), now: hosts[leaf.place.host].localTime(now))
         case .awaitEndOfTurn: leaf.awaitsEndOfTurn = true
         case .wake(let time): leaf.wakeAt = time
         case .exit(let code):
+            try checkMayEnd(leaf)
             if code == LeafLeases.fencedCode {
                 statistics.fencedLeaves += 1
-                scatter.startedPods.remove(leaf.place)
+                restartContainer(of: leaf)
             }
+            if leaf.hasStuckProgram { reportUnkillableProcess(of: leaf) }
             if code == 0 { hosts[leaf.place.host].pods?.exit(leaf.place.key, isSuccess: true) }
             end(leaf, isNoticed: true)
         case .flush, .linger, .appendInput, .readUpdate: break
@@ -298,7 +321,7 @@ extension World {
         let out: SimulatedPipe<GatherMessage> = SimulatedPipe(from: here, to: root.place.host)
         let back: SimulatedPipe<GatherMessage> = SimulatedPipe(from: root.place.host, to: here)
         back.onMessage = { [weak leaf] world, message in
-            guard let leaf else { return }
+            guard let leaf, !leaf.isFrozen else { return }
             guard let message else { return try world.disconnect(leaf) }
             leaf.lastHeard = world.hosts[here].localTime(world.now)
             if message == .recall { leaf.owesAnswerToRecall = true }
@@ -325,6 +348,7 @@ extension World {
         }
         var facts = AttemptFacts()
         facts.outputBytes = MemoryLayout<UInt64>.size
+        facts.hasProgressed = task.hasProgressed && task.outcome == .timedOut
         guard !task.isBodySent else { return leaf.machine.bodySent(id, task.outcome, facts) }
         leaf.tasks[id]?.isBodySent = true
         write(.output(task.attempt, withUnsafeBytes(of: task.value) { Array($0) }), to: root.out)
@@ -332,10 +356,30 @@ extension World {
 
     // MARK: - The program
 
+    private func setUp(_ job: ScatterJob, at leaf: SimulatedLeaf, mayFreeze: Bool = true) {
+        var span: TimeSpan = random(1_000..<(chance(0.1) ? 600_000 : 30_000))
+        if let hang = settings.hang, !isPeaceful { span = span + hang.setupTime }
+        onMachine(leaf.place.host, after: span) { world in
+            if mayFreeze, world.scatter.hostOfFrozenSetups == leaf.place.host, world.isWatched(job.id) {
+                // A setup in a shared directory may be the job's one writer, for which it must wait.
+                guard job.spec.here != nil else { return }
+                return world.after(World.writerHang) {
+                    if leaf.job?.run == job.run { $0.setUp(job, at: leaf, mayFreeze: false) }
+                }
+            }
+            guard world.settings.hang?.cause != .fatalSetup || world.isPeaceful else { return world.kill(leaf) }
+            try world.change(leaf) { machine, _ in
+                leaf.isSetUp = true
+                machine.didSetUp(job)
+            }
+        }
+    }
+
     private func run(_ id: LeafTaskID, at leaf: SimulatedLeaf) throws {
         guard let task = leaf.tasks[id], let job = leaf.job, leaf.running.count < leaf.window else {
             throw Violation("\(leaf.pod) starts a shard for which its program has no room")
         }
+        if leaf.hasStuckProgram { throw Violation("\(leaf.pod) starts a shard beside one that it cannot kill") }
         if leaf.machine.isEnding { throw Violation("\(leaf.pod) starts a shard while it is stopping") }
         note(46, UInt64(leaf.place.host), UInt64(task.shard), text: "\(leaf.pod) runs shard \(task.shard)")
         try scatter.runs.started(task.shard, of: job, isHealthy: settings.isHealthy)
@@ -354,10 +398,18 @@ extension World {
             else { continue }
             throw Violation("gather \(job.id): \(leaf.pod) starts shard \(shard), which \(other.pod) still runs")
         }
+        for (command, _) in scatter.unkillable where command.job.key == job.key && command.job.run == job.run {
+            guard command.shard == shard, !command.isOutOfSight else { continue }
+            throw Violation("gather \(job.id): \(leaf.pod) starts shard \(shard), whose command hangs in the kernel")
+        }
     }
 
     func beginWork(at leaf: SimulatedLeaf) {
         if let job = leaf.job, job.spec.checkpoint != nil { return restoreCheckpoint(at: leaf, of: job) }
+        startCommand(at: leaf)
+        if let hang = settings.hang, !isPeaceful, let command = leaf.command {
+            return work(on: command.shard, in: hang, at: leaf)
+        }
         if let sweep = settings.sweep, !isPeaceful, let shard = leaf.running.first.flatMap({ leaf.tasks[$0]?.shard }) {
             let (outcome, span) = attempt(of: shard, in: sweep, on: leaf.place.host)
             return finishWork(at: leaf, as: outcome, after: span)
@@ -378,16 +430,17 @@ extension World {
     func finishWork(at leaf: SimulatedLeaf, as outcome: AttemptOutcome, after span: TimeSpan) {
         leaf.work += 1
         onMachine(leaf.place.host, after: span) { [work = leaf.work] world in
-            guard world.isAlive(leaf), leaf.work == work else { return }
+            guard world.isActive(leaf), leaf.work == work, leaf.command?.canEnd != false else { return }
             try world.storeLastCheckpoint(at: leaf, hasResult: outcome == .exited(0)) { [unowned world] in
                 if leaf.work == work { try world.workEnded(at: leaf, outcome) }
             }
         }
     }
 
-    private func workEnded(at leaf: SimulatedLeaf, _ outcome: AttemptOutcome) throws {
+    func workEnded(at leaf: SimulatedLeaf, _ outcome: AttemptOutcome) throws {
         guard let job = leaf.job else { return }
         let id: LeafTaskID = leaf.running.removeFirst()
+        leaf.command = nil
         let succeeded: Bool = outcome == .exited(0)
         leaf.tasks[id]?.outcome = outcome
         if succeeded, let shard = leaf.tasks[id]?.shard {
@@ -397,10 +450,14 @@ extension World {
             scatter.chains.produced(value, for: shard, of: job)
         }
         if job.spec.streamLeaf { leaf.window = succeeded ? min(leaf.window + 1, SimulatedLeaf.largestStreamWindow) : 1 }
+        if leaf.hasStuckProgram { leaf.running = [] }
         if leaf.running.isEmpty { leaf.usesSlot = false } else { beginWork(at: leaf) }
         let bytes: Int = chance(0.05) ? SimulatedLeaf.storedResultBytes.lowerBound : MemoryLayout<UInt64>.size
         let isHeld: Bool = job.spec.streamLeaf && succeeded && chance(0.5)
         if isHeld { later(leaf, 100..<50_000) { machine, _ in machine.confirmed(id) } }
-        try change(leaf) { $0.ran(id, outcome, bytes: bytes, isConfirmed: !isHeld, now: $1) }
+        try change(leaf) {
+            $0.ran(id, outcome, bytes: bytes, isConfirmed: !isHeld, now: $1)
+            if leaf.hasStuckProgram { $0.programStuck() }
+        }
     }
 }

@@ -13,7 +13,8 @@ extension World {
         // A real root reads the history with a query of its own.
         var job: ScatterJob = root.job
         job.history = oracle.replica.scatterJobs[job.id]?.history ?? .absent
-        root.machine = RootMachine(settings, job: job, epoch: root.epoch, elapsed: .zero, now: time(at: root))
+        let elapsed: TimeSpan = .milliseconds(Int64(max(oracle.replica.milliseconds, job.startedAt) - job.startedAt))
+        root.machine = RootMachine(settings, job: job, epoch: root.epoch, elapsed: elapsed, now: time(at: root))
         try change(root) { $0.woke(now: $1) }
     }
 
@@ -24,7 +25,7 @@ extension World {
     }
 
     private func pass(to root: SimulatedRoot, _ input: (inout RootMachine, MonotonicTime) -> Void) throws {
-        guard root.machine != nil, !root.client.isDone else { return }
+        guard root.machine != nil, !root.client.isDone, !root.isFrozen else { return }
         let now: MonotonicTime = time(at: root)
         root.machine?.confirmed(epoch: root.job.epoch, at: root.confirmedAt)
         if var machine = root.machine.take() {
@@ -86,7 +87,7 @@ extension World {
         root.links.append(link)
         root.ledger.connected(id)
         incoming.onMessage = { [weak root, weak link] world, message in
-            guard let root, let link, world.isOpen(link, of: root) else { return }
+            guard let root, let link, !root.isFrozen, world.isOpen(link, of: root) else { return }
             guard let message else { return try world.pass(to: root) { $0.disconnected(id, now: $1) } }
             link.lastHeard = world.time(at: root)
             root.ledger.received(message, from: id)

@@ -71,6 +71,8 @@ final class SimulatedRoot {
     /// When the state machine wants to be woken, and when its next heartbeat is due, by the host's clock.
     var wakeAt: MonotonicTime?
     var beatAt: MonotonicTime = .zero
+    /// When the next heartbeat to its node is due.
+    var nodeBeatAt: MonotonicTime = .zero
     var followAt = MonotonicTime.zero
     /// When the cluster last confirmed the epoch, by the machine's clock.
     var confirmedAt: MonotonicTime = .zero
@@ -94,6 +96,7 @@ final class SimulatedRoot {
     var diesAt: MonotonicTime?
     /// Whether the job has ended, or has a newer root.
     var isOver = false
+    var isFrozen: Bool = false
 
     init(_ job: ScatterJob, at place: PodPlace, client: SimulatedClient) {
         self.job = job
@@ -124,8 +127,10 @@ extension World {
             let host = hosts[root.place.host]
             guard host.pausedUntil <= now else { continue }
             let hasPod = pods.contains { $0.place == root.place }
+            // A frozen root's pod is gone only once SIGKILL has ended it.
+            if !hasPod, root.isFrozen { root.diesAt = now }
             if !hasPod, root.diesAt == nil { root.diesAt = now + (chance(0.7) ? random(0..<2_000_000) : .zero) }
-            let isKilled = !isCalm && chance(0.003)
+            let isKilled = !isCalm && !root.isFrozen && chance(0.003)
             if root.isOver || isKilled || !host.isPowered || root.diesAt.map({ $0 <= now }) ?? false {
                 if hasPod { host.pods?.exit(root.place.key, isSuccess: root.isOver) }
                 note(43, UInt64(root.client.index), text: "root \(root.epoch) of \(root.job.id) ends")
@@ -133,6 +138,8 @@ extension World {
                 kill(root.client)
                 continue
             }
+            guard !root.isFrozen else { continue }
+            try sendHeartbeat(from: root.place, next: &root.nodeBeatAt)
             try runTimers(of: root)
             if root.client.active == 0 { try speak(root) }
         }

@@ -49,7 +49,9 @@ extension World {
     func dialSlots(for leaf: SimulatedLeaf, after delay: TimeSpan) {
         let i: Int = leaf.place.host
         onMachine(i, after: delay) { world in
-            guard !leaf.isGone, leaf.slots == nil, let job = leaf.job, world.hosts[i].life == leaf.place.life else {
+            guard !leaf.isGone, !leaf.isFrozen, leaf.slots == nil, let job = leaf.job,
+                world.hosts[i].life == leaf.place.life
+            else {
                 return
             }
             let out: SimulatedPipe<SlotRequest> = SimulatedPipe(from: i, to: i)
@@ -158,6 +160,7 @@ extension World {
             // A leaf also holds its slot while the root records a start, and a recruited one during its setup.
             // One that is stopped meanwhile keeps it until it has ended, as it would with a running shard.
             guard !seat.leaf.machine.awaitsRecord, seat.leaf.isSetUp, !seat.leaf.machine.isEnding else { continue }
+            guard !seat.leaf.isFrozen else { continue }
             // A short pause can end a suspension before the host's clock runs again, and timers need that clock.
             guard hosts[i].localTime(now + .milliseconds(1)) > hosts[i].localTime(now) else { continue }
             seat.leaf.idleInSlot = seat.leaf.idleInSlot + elapsed

@@ -39,8 +39,13 @@ final class Submission {
     /// True after the client has acknowledged the whole result, until ``job`` has been read again and shows that.
     var isStale = false
 
-    init(id: String, owner: String, keepsCheckpoints: Bool = false, using generator: inout SeededGenerator) {
-        shards = keepsCheckpoints ? 2 + Int(generator.next() % 5) : 10 + Int(generator.next() % 50)
+    /// - Parameter meetsFreezes: whether the job may have a single shard, a single leaf, a time limit and a deadline.
+    init(
+        id: String, owner: String, keepsCheckpoints: Bool = false, meetsFreezes: Bool = false,
+        using generator: inout SeededGenerator
+    ) {
+        let usual: Int = keepsCheckpoints ? 2 + Int(generator.next() % 5) : 10 + Int(generator.next() % 50)
+        shards = meetsFreezes && generator.chance(0.2) ? 1 : usual
         isDetached = generator.chance(0.25)
         let spec = ScatterGatherSpec(
             name: id, leaf: generator.chance(0.4) ? Submission.quickCommand : "slow",
@@ -53,6 +58,12 @@ final class Submission {
         job.spec.streamLeaf = generator.chance(0.25)
         if job.spec.sharesSlots, generator.chance(0.15) { job.spec.resources.cpuMilli = 2_000 }
         if keepsCheckpoints { (job.spec.checkpoint, job.spec.hedge, job.spec.streamLeaf) = ("state", .off, false) }
+        if meetsFreezes {
+            job.spec.setup = "prepare"
+            if generator.chance(0.25) { (job.spec.parallel, job.spec.sharesSlots) = (1, false) }
+            if generator.chance(0.7) { job.spec.shardTimeout = .seconds(4) }
+            if generator.chance(0.25) { job.spec.deadline = .seconds(12) }
+        }
         job.key = generator.next() | 1
         var containers = [ContainerSpec(name: "main", image: "localhost/host")]
         job.rootPod = PodSpec(name: "root", containers: containers, restartPolicy: .never)
@@ -89,7 +100,8 @@ extension World {
             let id = "j\(client.index)-\(nextOperation)"
             let owner: String = ScatterScene.owners[client.index % ScatterScene.owners.count]
             let submission: Submission = Submission(
-                id: id, owner: owner, keepsCheckpoints: settings.keepsCheckpoints, using: &client.generator)
+                id: id, owner: owner, keepsCheckpoints: settings.keepsCheckpoints,
+                meetsFreezes: !settings.freezes.isEmpty, using: &client.generator)
             // Jobs with `here` belong to the operator. Simulations without faults get no such jobs, because their
             // starvation check covers only the two credentials in `owners`.
             let mayShare: Bool = !settings.isHealthy && !settings.keepsCheckpoints
@@ -182,6 +194,8 @@ extension World {
             return ask(client, .scheduling(command)) { _ in }
         }
         if steer(job, through: client) { return }
+        // A retry would have no place for its root either.
+        if job.state.isTerminal, settings.hang?.cause == .noRoot { return submission.stage = .deleting }
         if job.state.isTerminal, job.state != .succeeded, client.generator.chance(0.2) {
             var retry = ScatterJobCommand.Retry()
             retry.run = job.run
@@ -195,7 +209,7 @@ extension World {
         // After the faults, leave the results unread until all their replicas are restored and the job's pods are gone.
         let isTidy =
             job.state == .succeeded && oracle.replica.scatterJobs[job.id].map(hasAllCopies) ?? false
-            && !oracle.replica.pods.contains { $0.owner == .gather(job.id) }
+            && !oracle.replica.pods.contains { $0.owner == .gather(job.id) && !$0.isUnkillable }
         let wantsResults: Bool = isShortOfRoom || (isPeaceful ? isTidy : !submission.isDetached)
         let reads = job.revision > 0 && !submission.isStale && wantsResults
         if reads, try read(submission, of: client) { return }

@@ -21,7 +21,12 @@ final class ScatterScene {
 
     var ledger = ScatterLedger()
     var runs: RunLedger = RunLedger()
-    /// How often each shard of a ``Sweep`` has run.
+    var progress: ProgressLedger = ProgressLedger()
+    /// The host on which no setup ever ends.
+    var hostOfFrozenSetups: Int?
+    /// The commands that hang in the kernel. They outlive their leaves.
+    var unkillable: [(command: SimulatedCommand, leaf: SimulatedLeaf)] = []
+    /// How often each shard of a ``Sweep`` or a ``Hang`` has run.
     var sweepRuns: [Int: Int] = [:]
     /// Each submitter's present job, by the index of the client.
     var submissions: [Int: Submission] = [:]
@@ -39,6 +44,8 @@ final class ScatterScene {
     var startedPods: Set<PodPlace> = []
     /// When the timers of roots, leaves and slots last ran.
     var sweptAt: MonotonicTime = .zero
+    /// When the nodes last looked for missing heartbeats.
+    var watchedAt: MonotonicTime = .zero
     /// The content store of each host, by the host's index.
     var stores: [SimulatedContent] = []
     var slots: [Int: SimulatedSlots] = [:]
@@ -89,10 +96,14 @@ extension World {
                 pods.append((PodPlace(host: host.index, life: host.life, key: key), key.name))
             }
         }
+        try reviewUnkillableCommands()
+        // After a pause, the agent may look before the heartbeats have come.
+        try watchHeartbeats()
         try runRoots(in: pods)
         try runLeaves(in: pods)
         for i in hosts.indices { try keepSlots(of: i, elapsed: now - scatter.sweptAt) }
         scatter.sweptAt = now
+        try checkProgress()
         if settings.isHealthy { try scatter.runs.checkWaits(oracle.replica.scatterJobs, now: now) }
     }
 
