@@ -145,7 +145,7 @@ def test_variables_are_sealed_from_every_client(new_cluster):
 
         refused = client.attempt("scatter", "--index", "1", "--env", "WORD=" + "x" * 120_000, "--leaf", "true")
         assert refused.returncode != 0 and "ship it as a file" in refused.stderr
-        assert client.run("scatter", "--index", "1", "--env", "WORD=" + "x" * 98_000, "--leaf", "echo ${#WORD}") == "98000\n"
+        assert client.run("scatter", "--index", "1", "--env", "WORD=" + "x" * (95 << 10), "--leaf", "echo ${#WORD}") == "97280\n"
 
 
 def cached(client, name, value):

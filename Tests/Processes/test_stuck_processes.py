@@ -70,7 +70,7 @@ def test_a_deadline_holds_without_a_root(new_cluster):
         freeze_root(cluster, frozen)
         client.run("cordon", "n0")
         submit(client, "unplaced", "--index=1", "--deadline=1s", "--leaf", "true")
-        client.run("gather", "wait", "unplaced", code=6)
+        client.run("gather", "attach", "unplaced", code=6)
         assert "the deadline passed while the job had no root" in str(show(client, "unplaced"))
         client.run("uncordon", "n0")
         assert client.attempt("gather", "attach", frozen).stdout == "DONE\n"

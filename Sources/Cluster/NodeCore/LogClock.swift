@@ -13,8 +13,6 @@ struct LogClock: Sendable {
     /// The applied index at the time when this leader last proposed a tick, an entry that only advances log time.
     private var lastTickAt: UInt64 = .max
 
-    var isRunning: Bool { start != nil }
-
     /// Call when this node starts or stops leading.
     mutating func reset() { start = nil }
 

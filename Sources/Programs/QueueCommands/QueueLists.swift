@@ -2,5 +2,5 @@
 import CommandKit
 
 extension QueueReserve: ListCommand {
-    static var lists: [String: WritableKeyPath<Self, [String]>] { ["": \.tubes] }
+    package static var lists: [String: WritableKeyPath<Self, [String]>] { ["": \.tubes] }
 }

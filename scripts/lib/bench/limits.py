@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from bench.costs import cpu_seconds
+from bench.options import parse_with_previous
 from bench.report import report
 from bench.rows import Limit, Row
 from cluster import Cluster, new_parser
@@ -36,8 +37,8 @@ def measure(programs: Path, chosen: list[str]) -> Iterator[Row]:
 def main() -> int:
     parser = new_parser(__doc__)
     parser.add_argument("limits", nargs="*", default=list(CASES), metavar="LIMIT", help="names from codegen/limits.py; default: all")
-    options = parser.parse_args()
+    options = parse_with_previous(parser)
     if unknown := set(options.limits) - set(CASES):
         parser.error(f"no case for {', '.join(sorted(unknown))}")
     cpu_seconds()
-    return report({"limits": lambda programs: measure(programs, options.limits)}, options.binaries)
+    return report({"limits": lambda programs: measure(programs, options.limits)}, options.binaries, options.previous)
