@@ -83,7 +83,7 @@ final class ZstdDecompressor: Decompressor {
         var target = ZSTD_outBuffer(dst: output.baseAddress, size: output.count, pos: 0)
         let status: Int = ZSTD_decompressStream(stream, &target, &source)
         if ZSTD_getErrorCode(status) == ZSTD_error_frameParameter_windowTooLarge {
-            throw CoterieError(.badInput, Limit.windowBytes.complaint(), hint: "decompress it with: zstd -dc --long=31")
+            throw CoterieError(.badInput, Limit.windowBytes.complaint(), hint: "decompress it with zstd first")
         }
         guard ZSTD_isError(status) == 0 else {
             throw CoterieError(.badInput, String(cString: ZSTD_getErrorName(status)))
