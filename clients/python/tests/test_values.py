@@ -45,21 +45,20 @@ def test_150_calls_with_one_value_of_10_mb(local: LocalCluster, tmp_path: Path) 
         sys.path.append("site-packages")
         import coterie, bits
         import warnings
-        from coterie._connection._transport import Transport
+        from coterie._connection._sender import Sender
 
         warnings.filterwarnings("ignore", ".* is copied for each call")
-        sent, call = [], Transport.call
+        sent, send = [], Sender.send
 
-        def count(self, method, path, body=b"", **options):
-            # A body's `size` includes the pieces that it only names, and it is sent again if one of those has just been removed.
-            sent.append(sum(map(len, body.chunks())) if hasattr(body, "chunks") else len(body))
-            return call(self, method, path, body, **options)
+        def count(self, data):
+            sent.append(len(data))
+            return send(self, data)
 
         def change(data, index):
             data[index] ^= bits.LOWEST
             return data[:150]
 
-        Transport.call, data = count, bytearray(os.urandom(10_000_000))
+        Sender.send, data = count, bytearray(os.urandom(10_000_000))
         with coterie.Executor(2) as pool:
             futures = [pool.submit(change, data, index) for index in range(150)]
             assert [future.result() for future in futures] == [change(data[:150], index) for index in range(150)]
