@@ -84,7 +84,7 @@ public struct Hang: Sendable, CustomStringConvertible {
         case .silentShard: (shards, shardTime, timeLimit) = (1, .seconds(isFullLength ? 7_200 : 100), nil)
         case .pausedHost:
             (delay, onlyHost, timeLimit) = (.seconds(isFullLength ? 600 : 60), pick(0, 1, 2), nil)
-            setupTime = .seconds(pick(0, 30))
+            (setupTime, shardTime) = (.seconds(pick(0, 30)), .seconds(25))
         }
         if deadline == nil, generator.chance(0.2) { deadline = longest }
     }
@@ -172,9 +172,10 @@ extension World {
         if case .frozen(let kind) = hang.cause { return freeze(kind) }
         if hang.cause == .frozenWhileCutOff { return cutOffAndFreezeLeaf(for: hang.delay) }
         guard hang.cause == .pausedHost, let host = hang.onlyHost else { return true }
-        guard scatter.leaves.contains(where: { hang.setupTime > .zero ? $0.job != nil : $0.command != nil }) else {
-            return false
-        }
+        // A root records a shard only after a moment. If it pauses before that, its successor may start the shard again.
+        let starts: [MonotonicTime] = scatter.leaves.compactMap(\.command?.began)
+        let isInSetup: Bool = hang.setupTime > .zero && scatter.leaves.contains { $0.job != nil }
+        guard starts.max().map({ now - $0 >= SilentLeaves.youngShard * 4 }) ?? isInSetup else { return false }
         note(65, UInt64(host), text: "host \(host) pauses")
         hosts[host].pausedUntil = now + hang.delay
         return true
