@@ -164,6 +164,8 @@ class Batch(NamedTuple):
     ticket: int | None = None
     #: Changes with each loop of joblib that takes over the workers. They then drop their copies of the script's globals.
     loop: int = 0
+    #: Whether a worker that is slow to start gives the calls back, so that another one can run them. It goes on starting.
+    may_return: bool = False
 
 
 class Kind(enum.IntEnum):

@@ -59,6 +59,8 @@ class Dispatcher:
         self._environment, self._packages, self.store = environment, environment.packages, environment.packer.store
         self.transport, self._output, self._on_finish = transport, output, on_finish
         self.call_timeout, self.idle_timeout = options.get("call_timeout"), idle_timeout
+        #: Whether there may be several workers. A single one must run its calls in their order.
+        self._may_have_others = options.get("max_workers") != 1
         self._on, self._left_out = dict(options.get("on") or {}), LeftOut()
         self._packages.set_nodes((transport.first_url, self._on, options.get("env"), environment.fields.get("here")))
         #: False if every batch must be stored: the user has asked for copies, or calls write files, whose order matters.
@@ -202,6 +204,8 @@ class Dispatcher:
             forecast=forecast,
             ticket=groups[0].ticket,
             loop=self.loop,
+            # A job of its own would begin the initializer again.
+            may_return=self._may_have_others and not lane.is_single,
         )
         lane.send(groups, encode(batch), forecast is not None, self.workers)
 

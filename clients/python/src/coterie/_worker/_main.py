@@ -53,6 +53,7 @@ from ._open_files import OpenFiles
 from ._processes import IS_ON_HOST, Group, kill_tree
 
 _POLL_SECONDS = 0.05
+_SLOW_START_SECONDS = 20
 #: The cluster does not retry a shard that ends with this code.
 _FAILED_EXIT = 65
 #: The child's last answer if the disk has no room for its outcomes or printed text.
@@ -122,8 +123,25 @@ class _Child:
         os.close(their_input)
         os.close(their_output)
         self._requests, self._answers = open(our_output, "wb"), open(our_input, "rb")
-        # The initializer does not count towards the timeout of the first call.
-        self._await_answer(None)
+        self._has_started = self._is_known_as_slow = False
+
+    def await_start(self, may_give_up: bool) -> bool:
+        """Waits for the initializer, which has no time limit. Returns False if that is slow, and the wait was given up."""
+        slow_at = time.monotonic() + _SLOW_START_SECONDS
+        while not self._has_started:
+            self._worker.relay.poll()
+            if self.has_ended() or select.select([self._answers], [], [], _POLL_SECONDS)[0]:
+                self._await_answer(None)
+                self._has_started = True
+            elif time.monotonic() > slow_at:
+                if not self._is_known_as_slow:
+                    self._is_known_as_slow = True
+                    place = os.environ.get("COTERIE_NODE", "a node")
+                    notice = f"coterie: a worker on {place} has been in its initializer or imports for over {_SLOW_START_SECONDS} s\n"
+                    os.write(self._worker.stderr.file.fileno(), notice.encode())
+                if may_give_up:
+                    return False
+        return True
 
     def _serve(self, requests: BinaryIO, answers: BinaryIO) -> NoReturn:
         try:
@@ -265,7 +283,7 @@ class _Worker:
             began = time.monotonic()
             if self._child is None or self._child.has_ended():
                 self._child = _Child(self, batch.ticket)
-            outcomes, news = self._child.run(request, batch)
+            outcomes, news = self._child.run(request, batch) if self._child.await_start(batch.may_return) else (b"", News())
             news = news._replace(has_used_ticket=self._child is not earlier)
             timed = decode_outcomes(outcomes) if time.monotonic() - began >= SLOW_SECONDS else ()
             if batch.forecast is not None and any(outcome.seconds >= SLOW_SECONDS for outcome in timed):
