@@ -53,8 +53,10 @@ def test_stuck_roots_and_leaves_are_replaced(new_cluster):
         submit(client, "tied", "--index=1", "--parallel=1", "--on=host=n1", "--leaf", FREEZES_ONCE)
         submit(client, "quiet", "--index=1", "--setup", "sleep 20", "--leaf", "sleep 20; echo attempt $COTERIE_ATTEMPT")
         freeze_root(cluster, root)
-        until("the job names its root", lambda: "its root on n" in waits(client, root) and "is stuck" in problems(client))
-        until("the job names its leaf", lambda: "a leaf on n1 is stuck" in waits(client, "tied"))
+        with client.running("follower", "gather", "attach", root):
+            until("the job names its root", lambda: "its root on n" in waits(client, root) and "is stuck" in problems(client))
+            until("the job names its leaf", lambda: "a leaf on n1 is stuck" in waits(client, "tied"))
+            until("its client says so", lambda: "is stuck" in (cluster.directory / "follower.log").read_text())
         results = {name: client.run("gather", "attach", name) for name in (root, "leaf", "tied", "quiet")}
         assert results == {root: "attempt 1\n", "leaf": "attempt 2\n", "tied": "attempt 2\n", "quiet": "attempt 1\n"}
         assert show(client, "quiet")["roots"] == 1

@@ -297,11 +297,14 @@ final class JobFollower {
             // node, so that reason comes from an occasional query for the job's document.
             var blockers: [WaitReason] = job.waits
             let lacksLeaves: Bool = !job.spec.sharesSlots && job.status.running < job.spec.parallel
-            if blockers.isEmpty, job.status.running == 0 || lacksLeaves {
+            if blockers.isEmpty {
                 guard turns % (job.status.running == 0 ? 4 : 20) == 0,
                     let document = try? await display.client.query(.gather(job.id))
                 else { continue }
-                blockers = [WaitReason](inGather: document)
+                // The record lists the shards of a stuck root or leaf as running.
+                blockers = [WaitReason](inGather: document).filter {
+                    job.status.running == 0 || lacksLeaves || $0.isAboutSilentPod
+                }
             }
             blockers = blockers.filter {
                 notices.isDue($0.cause, text: $0.text) && !(line.isShown && $0.cause == .sourceRunning)

@@ -7,7 +7,7 @@ public struct JobWatch: Sendable {
     /// Why a job has started no attempt for ``idleTime``, if nothing else says so.
     public struct Stall: Equatable, Sendable {
         public var text: String
-        /// Whether the root has work that comes before the shards, and that takes long with much data.
+        /// Whether the client or the root has work that comes before the shards, and that takes long with much data.
         public var isExpected: Bool
     }
 
@@ -71,6 +71,7 @@ public struct JobWatch: Sendable {
         if job.awaitsSourceFiles || job.chain.input != nil && !job.inputEnded && job.backlog == 0 {
             return Stall(text: "its root reads the results of its sources", isExpected: true)
         }
+        guard job.isOpen else { return Stall(text: "its client is still sending its files", isExpected: true) }
         if job.runnableCount < job.shardCount, job.backlog == 0 {
             return Stall(text: "its root looks for its shards in the cache", isExpected: true)
         }

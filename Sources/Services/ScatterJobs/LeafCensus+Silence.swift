@@ -2,6 +2,13 @@
 import Model
 import Scheduling
 
+extension WaitReason {
+    fileprivate static let stuck: String = " is stuck: "
+
+    /// Whether this is one of ``LeafCensus/silentPods(of:)``.
+    public var isAboutSilentPod: Bool { text.contains(WaitReason.stuck) }
+}
+
 extension LeafCensus {
     /// One line for the job's root and one for its leaves, if they are silent.
     public func silentPods(of id: String) -> [String] {
@@ -13,7 +20,7 @@ extension LeafCensus {
                 guard let message = pods.first?.status.message else { return nil }
                 let names: [String] = nodes.filter { node in pods.contains { $0.node == node.view.id } }.map(
                     \.view.name)
-                return "\(role) on \(LeafCensus.list(names)) is stuck: \(message)"
+                return "\(role) on \(LeafCensus.list(names))\(WaitReason.stuck)\(message)"
             }
     }
 }

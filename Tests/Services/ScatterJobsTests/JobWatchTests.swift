@@ -42,6 +42,18 @@ private struct Watched {
         #expect(node.stall == nil && node.jobs["j"].state == .running, "the merge runs")
     }
 
+    @Test func aSlowUploadIsNoProblem() {
+        var node = Watched()
+        var seed = ScatterJob(id: "j", spec: ScatterGatherSpec(name: "j", leaf: "true", sharder: .index(1)))
+        seed.key = 1
+        seed.rootPod = PodSpec(
+            name: "root", containers: [ContainerSpec(name: "root", image: "i")], restartPolicy: .never)
+        seed.leafPod = seed.rootPod
+        #expect(node.jobs.send("j", .create(seed)).error == nil)
+        node.pass(seconds: 30)
+        #expect(node.stall == JobWatch.Stall(text: "its client is still sending its files", isExpected: true))
+    }
+
     @Test func aRunningShardNeedsNoReason() {
         var node = Watched()
         node.jobs.submit("j")
