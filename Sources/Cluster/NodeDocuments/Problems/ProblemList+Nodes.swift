@@ -121,7 +121,7 @@ extension ProblemList {
             case .ailment(.noDescriptors):
                 return problem(
                     .nodeUnhealthy, "is unhealthy", Ailment.noDescriptors.text,
-                    "close connections to it, or raise the limit of open files that its log names; it recovers by itself",
+                    "close connections to it, run fewer pods there, or raise the limit of open files that its log names",
                     describe)
             case .ailment(let ailment):
                 let step: String = ailment == .diskFailed ? "repair its disk" : "correct what this command finds there"
