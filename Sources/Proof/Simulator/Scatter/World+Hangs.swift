@@ -213,7 +213,8 @@ extension World {
 
     /// Called when a leaf ends.
     func checkMayEnd(_ leaf: SimulatedLeaf) throws {
-        guard settings.hang?.setupTime ?? .zero > .zero, leaf.job != nil, !leaf.isSetUp, scatter.sweepRuns.isEmpty else {
+        guard settings.hang?.setupTime ?? .zero > .zero, leaf.job != nil, !leaf.isSetUp, scatter.sweepRuns.isEmpty
+        else {
             return
         }
         throw Violation("the sound setup of \(leaf.pod) is ended, although no other has finished")
