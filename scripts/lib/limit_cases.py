@@ -7,7 +7,6 @@ import os
 import runpy
 import secrets
 import subprocess
-import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,6 +18,8 @@ LIMITS: dict[str, Any] = runpy.run_path(str(REPOSITORY / "codegen/limits.py"))["
 #: Returns the refusal, or "" if the input was accepted.
 Trial = Callable[["User", int], str]
 Fields = dict[str, Any]
+#: The tests' Python, which has what the client needs.
+PYTHON = str(REPOSITORY / ".build/pytest/bin/python")
 PATTERNS = "coterie.internal/v1alpha1"
 
 
@@ -81,7 +82,7 @@ class User:
         environment = {"PYTHONPATH": str(REPOSITORY / "clients/python/src"), "COTERIE_KEY_FILE": str(self.cluster.key),
                        "COTERIE_URL": f"http://127.0.0.1:{self.cluster.nodes[0].http_port}", "HOME": str(self.client.directory)}
         program = f"import coterie; from itertools import *; cluster = coterie.connect(); {statement}"
-        done = subprocess.run([*self.prefix, sys.executable, "-c", program], env=environment, cwd=self.client.directory,
+        done = subprocess.run([*self.prefix, PYTHON, "-c", program], env=environment, cwd=self.client.directory,
                               capture_output=True, text=True, timeout=TIMEOUT, check=False)
         return done.stderr.splitlines()[-1] if done.returncode else ""
 

@@ -3,6 +3,7 @@
 The client has 1 GiB of data and 20 s of CPU time. Times are CPU times, and include making the input.
 """
 
+import subprocess
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,7 +12,7 @@ from bench.costs import cpu_seconds
 from bench.options import parse_with_previous
 from bench.report import report
 from bench.rows import Limit, Row
-from cluster import Cluster, new_parser
+from cluster import REPOSITORY, Cluster, new_parser
 from limit_cases import CASES, LIMITS, User
 
 #: A time below this is mostly the start of a program and the steps of the clock.
@@ -40,5 +41,6 @@ def main() -> int:
     options = parse_with_previous(parser)
     if unknown := set(options.limits) - set(CASES):
         parser.error(f"no case for {', '.join(sorted(unknown))}")
+    subprocess.run([REPOSITORY / "scripts/test-python", "--install-only"], check=True, timeout=1800)
     cpu_seconds()
     return report({"limits": lambda programs: measure(programs, options.limits)}, options.binaries, options.previous)
