@@ -127,7 +127,9 @@ let jobs = inFolder(
     [
         .target(
             name: "JobFiles",
-            dependencies: ["CCompression", "Model", "Wire", "Security", "EventLoop", "Transport", "ScatterCore"]),
+            dependencies: [
+                "CCompression", "CPlatform", "Model", "Wire", "Security", "EventLoop", "Transport", "ScatterCore",
+            ]),
         .target(name: "ScatterCore", dependencies: ["CPure", "Model", "Wire", "ShellLines", "ScatterJobs"]),
         .target(
             name: "ScatterClient",

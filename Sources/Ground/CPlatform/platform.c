@@ -12,6 +12,7 @@
 #include <netinet/in.h>
 #include <pthread.h>
 #include <signal.h>
+#include <stdio.h>
 #include <string.h>
 #include <sys/ioctl.h>
 #include <sys/mman.h>
@@ -243,6 +244,28 @@ void coterie_reuse_large_buffers(void) {
 void coterie_trim_heap(void) { malloc_trim(0); }
 
 void coterie_widen_pipe(int descriptor) { fcntl(descriptor, F_SETPIPE_SZ, 1 << 20); }
+
+int coterie_rename_unless_taken(const char *from, const char *to) {
+    return renameat2(AT_FDCWD, from, AT_FDCWD, to, RENAME_NOREPLACE) == 0 ? 0 : -errno;
+}
+
+int coterie_exchange_files(const char *one, const char *other) {
+    return renameat2(AT_FDCWD, one, AT_FDCWD, other, RENAME_EXCHANGE) == 0 ? 0 : -errno;
+}
+
+// The kernel refuses a read lease on a file that has a writer. NFS and SMB also refuse it without a delegation.
+int coterie_has_writer(const char *path) {
+    static const uint32_t cifs = 0xFF534D42, smb2 = 0xFE534D42;
+    int fd = open(path, O_RDONLY | O_NONBLOCK | O_NOFOLLOW | O_CLOEXEC);
+    if (fd < 0) return 0;
+    struct statfs disk;
+    int can_tell = fstatfs(fd, &disk) == 0 && disk.f_type != NFS_SUPER_MAGIC && (uint32_t)disk.f_type != cifs &&
+                   (uint32_t)disk.f_type != smb2;
+    // A writer that breaks the lease would send SIGIO, which ends the process. SIGURG is ignored.
+    int has_writer = can_tell && fcntl(fd, F_SETSIG, SIGURG) == 0 && fcntl(fd, F_SETLEASE, F_RDLCK) < 0 && errno == EAGAIN;
+    close(fd);
+    return has_writer;
+}
 
 int coterie_accept(int listener) { return accept4(listener, NULL, NULL, SOCK_CLOEXEC | SOCK_NONBLOCK); }
 

@@ -107,4 +107,6 @@ public enum FeatureLevel {
     public static let heartbeats: Int = 8
     /// A root reports slow leaves, and the starts of leaves and roots that come to nothing are bounded.
     public static let watchedStarts: Int = 8
+    /// A job may return what its shards change in their working directories.
+    public static let inPlaceJobs: Int = 8
 }

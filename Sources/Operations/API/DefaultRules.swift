@@ -24,7 +24,7 @@ extension JobOptions {
     /// Throws for the mistakes that are errors under all rules, which need no cluster to tell.
     package func checkUnderAnyRules() throws(CoterieError) {
         var lenient: JobOptions = self
-        lenient.strict = strict ?? false
+        lenient.strict = strict ?? inPlace
         try lenient.check()
     }
 }

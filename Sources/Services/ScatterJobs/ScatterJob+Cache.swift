@@ -93,7 +93,7 @@ struct CacheRecipe: Hashable {
             ("the checks of a strict job", rules != other.rules),
             ("--shell", differs(\.shell)), ("--ok-exit", differs(\.okExit)), ("--on", differs(\.nodeSelector)),
             ("--cpus", differs(\.resources.cpuMilli)), ("--gpus", differs(\.resources.gpus)),
-            ("--copy-files", differs(\.copyFiles)),
+            ("--copy-files", differs(\.copyFiles)), ("--in-place", differs(\.inPlace)),
             ("--stream-leaf", differs { [$0.streamLeaf, $0.streamFrames, $0.streamTagged] }),
             ("the sharder", differs(\.sharder) || differs { [$0.shardsAreFiles, $0.shardsAreRows] }),
             ("up --like-ssh", pod.isOfPlainJob != other.pod.isOfPlainJob),

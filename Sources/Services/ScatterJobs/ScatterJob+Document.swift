@@ -14,6 +14,7 @@ extension ScatterGatherSpec {
         options["checkpoint"] = checkpoint
         if resources.gpus > 0 { options["gpus"] = "\(resources.gpus)" }
         if strict { options["strict"] = "true" }
+        if inPlace { options["in-place"] = "true" }
         if intermediate { options["intermediate"] = "true" }
         if unordered { options["unordered"] = "true" }
         return options

@@ -24,7 +24,7 @@ extension GatherFailure {
             shard: nil, node: "", attempts: 1,
             error:
                 "the job has no output and has returned no file, and the files that it changed or created were discarded "
-                + #"(write results into $COTERIE_OUT, as in: gzip -c "$1" > "$COTERIE_OUT/${1##*/}.gz"; "#
+                + #"(add --in-place, or write results into $COTERIE_OUT, as in: gzip -c "$1" > "$COTERIE_OUT/$1.gz"; "#
                 + "if they are only scratch files, let the command remove them)",
             standardError: files, cause: .noProduct)
     }

@@ -206,6 +206,7 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         switch action {
         case .create(let job) where job.spec.environment.hasSealedValues || !job.plainPeers.isEmpty:
             FeatureLevel.sealedVariables
+        case .create(let job) where job.spec.inPlace: FeatureLevel.inPlaceJobs
         case .retry(let retry) where retry.changes.environment.hasSealedValues: FeatureLevel.sealedVariables
         case .checkpoint(let report) where report.file?.fingerprint ?? 0 != 0: FeatureLevel.checkpointProgress
         case .identifyDirectory: FeatureLevel.strictByDefault

@@ -106,6 +106,15 @@ void coterie_trim_heap(void);
 /// Raises the capacity of a pipe to 1 MiB. Does nothing if the descriptor is not a pipe or the system refuses.
 void coterie_widen_pipe(int descriptor);
 
+/// Renames a file unless the new path exists (RENAME_NOREPLACE). Not every file system can do that.
+int coterie_rename_unless_taken(const char *_Nonnull from, const char *_Nonnull to);
+
+/// Exchanges two files in one step (RENAME_EXCHANGE). Not every file system can do that.
+int coterie_exchange_files(const char *_Nonnull one, const char *_Nonnull other);
+
+/// Returns 1 if a process has the file open for writing, and 0 if none has, or if that cannot be told.
+int coterie_has_writer(const char *_Nonnull path);
+
 /// The commit that this program was built from, if scripts/build-release has linked it in; else empty.
 const char *_Nonnull coterie_commit(void);
 

@@ -54,6 +54,7 @@ public enum JobOption: Sendable {
     case files
     case copyFiles
     case here
+    case inPlace
     case out
     case summary
     case propagate
@@ -122,6 +123,7 @@ public enum JobOption: Sendable {
         case .files: ["--file", "files", "files", "files"]
         case .copyFiles: ["--copy-files", "copyFiles", "copyFiles", "copyFiles"]
         case .here: ["--here", "here", "here", "here"]
+        case .inPlace: ["--in-place", "inPlace", "inPlace", "inPlace"]
         case .out: ["--out", nil, "GET …/out", "job.saveFiles(to:)"]
         case .summary: ["--summary", nil, "GET …/wait", "job.wait()"]
         case .propagate: ["--propagate", nil, nil, nil]
@@ -193,6 +195,7 @@ public struct JobOptions: Sendable {
     public var hasFiles: Bool = false
     public var copyFiles: Bool = false
     public var here: String? = nil
+    public var inPlace: Bool = false
     public var hasOut: Bool = false
     public var hasSummary: Bool = false
     public var propagate: Bool = false
@@ -261,6 +264,7 @@ public struct JobOptions: Sendable {
         if let decompress { spec.decompress = decompress }
         spec.copyFiles = copyFiles
         if let here { spec.here = here }
+        spec.inPlace = inPlace
         if let image { spec.image = image }
         spec.nodeSelector = on
         if let cpus { spec.resources.cpuMilli = cpus }
@@ -406,6 +410,15 @@ public struct JobOptions: Sendable {
         }
         if checkpoint != nil && streamLeaf {
             report(.checkpoint, "does not go with \(names([.streamLeaf])), whose one program answers many shards", nil, isWarning: false)
+        }
+        if inPlace && here != nil {
+            report(.inPlace, "does not go with \(names([.here])), where shards work on the directory itself", "give only one", isWarning: false)
+        }
+        if inPlace && streamLeaf {
+            report(.inPlace, "does not go with \(names([.streamLeaf])), which cannot return files", nil, isWarning: false)
+        }
+        if inPlace && strict == false {
+            report(.inPlace, "needs a strict job, in which every shard starts from the same files", nil, isWarning: false)
         }
         if frames && !streamLeaf {
             report(.frames, "needs \(names([.streamLeaf]))", nil, isWarning: false)

@@ -97,6 +97,8 @@ public struct ScatterGatherSpec: Hashable, Sendable {
     /// A file in the shard's directory. Its newest version that was renamed into place is put back for the next
     /// attempt.
     public var checkpoint: String?
+    /// Also return what a shard creates or changes in its directory, and which of its inputs it deletes.
+    public var inPlace: Bool
     /// Records are rows of CSV or TSV, and every shard gets the header.
     public var csv: Bool
     /// Number of header lines, which every shard gets; 0 says that the input is plain lines.
@@ -164,6 +166,7 @@ public struct ScatterGatherSpec: Hashable, Sendable {
         afterJobs: [String] = [],
         intermediate: Bool = false,
         checkpoint: String? = nil,
+        inPlace: Bool = false,
         csv: Bool = false,
         header: Int? = nil,
         recordStart: String? = nil,
@@ -219,6 +222,7 @@ public struct ScatterGatherSpec: Hashable, Sendable {
         self.afterJobs = afterJobs
         self.intermediate = intermediate
         self.checkpoint = checkpoint
+        self.inPlace = inPlace
         self.csv = csv
         self.header = header
         self.recordStart = recordStart

@@ -85,6 +85,8 @@ public struct ScatterOptions: Hashable, Sendable {
     public var copyFiles: Bool = false
     /// A shared directory in which leaves, setup and merge run, under the submitter's account.
     public var here: String? = nil
+    /// Also return what a shard creates or changes in its directory, and which of its inputs it deletes.
+    public var inPlace: Bool = false
     /// The job's id (default: a random one).
     public var name: String? = nil
     /// What the pods see as their root file system. (default: localhost/host)
@@ -163,6 +165,7 @@ public struct ScatterOptions: Hashable, Sendable {
         options.hasFiles = !files.isEmpty
         options.copyFiles = copyFiles
         options.here = here.map(absolutePath)
+        options.inPlace = inPlace
         options.name = name
         options.image = image
         options.hasTemplate = template != nil

@@ -76,6 +76,8 @@ struct GatherFlags: JobFlags {
     var cache: Bool = false
     @Flag(help: "With --cache: run every shard again, and never reuse its older results afterwards.")
     var refresh: Bool = false
+    @Flag(help: "Bring back what a shard creates or changes in its directory, beside its inputs, and delete the inputs that it deletes.")
+    var inPlace: Bool = false
 
     func add(to options: inout JobOptions) throws(CoterieError) {
         options.merge = merge
@@ -108,6 +110,7 @@ struct GatherFlags: JobFlags {
         options.keep = keep
         options.cache = cache
         options.refresh = refresh
+        options.inPlace = inPlace
     }
 }
 
@@ -239,7 +242,7 @@ extension ScatterCommand {
         HelpSection(title: "Input", introduction: "", flags: ["--input", "--from", "--decompress", "--csv", "--header", "--record-start", "--record-lines", "--null"]),
         HelpSection(title: "Sharders", introduction: "A sharder says how the work is divided into shards. Without one, the input is cut between records, into at least 64 shards if it has enough. Give at most one, except that --grid can be added to --files or --rows: each file or row then runs once for each combination.", flags: ["--lines", "--bytes", "--shards", "--args", "--files", "--rows", "--file-column", "--each", "--index", "--grid"]),
         HelpSection(title: "Program", introduction: "", flags: ["--leaf", "--to", "--strict", "--workdir", "--file", "--file-from", "--copy-files", "--here", "--setup", "--cache-setup", "--env", "--shell", "--image", "--template", "--stream-leaf", "--tagged", "--frames"]),
-        HelpSection(title: "Results", introduction: "", flags: ["--merge", "--merge-files", "--output-header", "--unordered", "--out", "--summary", "--cache", "--refresh", "--keep", "--intermediate", "--copies"]),
+        HelpSection(title: "Results", introduction: "", flags: ["--merge", "--merge-files", "--output-header", "--unordered", "--in-place", "--out", "--summary", "--cache", "--refresh", "--keep", "--intermediate", "--copies"]),
         HelpSection(title: "Failures", introduction: "", flags: ["--retries", "--checkpoint", "--ok-exit", "--fail-fast", "--min-success", "--shard-timeout", "--deadline", "--hedge", "--propagate"]),
         HelpSection(title: "Resources", introduction: "", flags: ["--parallel", "--cpus", "--memory", "--gpus", "--on"]),
         HelpSection(title: "Job", introduction: "", flags: ["--name", "--detach", "--after"]),

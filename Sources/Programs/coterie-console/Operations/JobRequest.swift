@@ -17,7 +17,7 @@ struct JobRequest {
         text: "INODE:CTIME of the directory here, in nanoseconds. Only nodes that see this directory run the job.")
     private static let umaskField: APIField = APIField(
         name: "hereUmask", schema: .integer(0...0o777), isRequired: false,
-        text: "With here: the umask of the job's commands, as a number. Default 18, which is 022.")
+        text: "With here or inPlace: the umask of the job's commands, as a number. Default 18, which is 022.")
     private static let decompressField: APIField = APIField(
         name: "decompress", schema: .boolean, isRequired: false,
         text: "With fromJob: whether its output is decompressed.")
@@ -66,7 +66,9 @@ struct JobRequest {
             }
         }
         umask = body["hereUmask"]?.intValue.map { UInt16(clamping: $0) }
-        guard umask == nil || spec.here != nil else { throw CoterieError(.badInput, "hereUmask needs here") }
+        guard umask == nil || spec.here != nil || spec.inPlace else {
+            throw CoterieError(.badInput, "hereUmask needs here or inPlace")
+        }
         template = body["template"].map {
             ManifestFile(name: "template", text: $0.stringValue.map { Array($0.utf8) } ?? $0.utf8)
         }

@@ -51,6 +51,7 @@ extension ScatterGatherSpec {
         field(135, &afterJobs)
         field(136, &intermediate)
         field(137, &checkpoint)
+        field(138, &inPlace)
     }
 
     /// The specification as the cluster keeps it.

@@ -43,6 +43,7 @@ extension ScatterOptions {
         try arguments.read("files", into: &self.files)
         try arguments.read("copyFiles", into: &self.copyFiles)
         try arguments.read("here", into: &self.here)
+        try arguments.read("inPlace", into: &self.inPlace)
         try arguments.read("name", into: &self.name)
         try arguments.read("image", into: &self.image)
         try arguments.read("template", into: &self.template)

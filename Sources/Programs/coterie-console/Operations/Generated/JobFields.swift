@@ -50,6 +50,7 @@ extension JobOptions {
         APIField(name: "files", schema: .strings, isRequired: false, text: "Relative paths to texts, put into the working directories of leaves and merge."),
         APIField(name: "copyFiles", schema: .boolean, isRequired: false, text: "Give each leaf a plain copy of the shipped files, however large, and let it run the setup itself."),
         APIField(name: "here", schema: .string, isRequired: false, text: "A shared directory in which leaves, setup and merge run, under the submitter's account."),
+        APIField(name: "inPlace", schema: .boolean, isRequired: false, text: "Also return what a shard creates or changes in its directory, and which of its inputs it deletes."),
         APIField(name: "name", schema: .string, isRequired: false, text: "The job's id (default: a random one)."),
         APIField(name: "image", schema: .string, isRequired: false, text: "What the pods see as their root file system. (default: localhost/host)"),
         APIField(name: "template", schema: .manifest, isRequired: false, text: "A pod template for the leaves, as YAML or JSON: image, volumes, Secrets, sidecars."),
@@ -112,6 +113,7 @@ extension JobOptions {
         self.hasFiles = body["files"]?.objectValue?.isEmpty == false
         self.copyFiles = body["copyFiles"] == true
         self.here = body["here"]?.stringValue
+        self.inPlace = body["inPlace"] == true
         self.name = body["name"]?.stringValue
         self.image = body["image"]?.stringValue
         self.hasTemplate = body["template"] != nil

@@ -63,6 +63,7 @@ FIELDS: dict[str, tuple[str, Callable[[Any], object]]] = {
     "grid": ("grid", lambda value: list(LIST_ITEMS.within(value, "grid"))),
     "copy_files": ("copyFiles", lambda value: value or None),
     "here": ("here", lambda value: directory(value)),
+    "in_place": ("inPlace", lambda value: value or None),
     "name": ("name", lambda value: value),
     "image": ("image", lambda value: value),
     "on": ("nodeSelector", lambda value: dict(value)),
@@ -139,6 +140,7 @@ class Submitter(abc.ABC):
         files: Iterable[StrPath] = (),
         copy_files: bool = False,
         here: bool | StrPath | None = None,
+        in_place: bool = False,
         name: str | None = None,
         image: str | None = None,
         template: StrPath | Mapping[str, object] | None = None,
@@ -205,6 +207,7 @@ class Submitter(abc.ABC):
         files: Files and folders for the working directories of leaves and merge.
         copy_files: Give each leaf a plain copy of the shipped files, however large, and let it run the setup itself.
         here: Run in this shared directory, or with True in the current one, under your account.
+        in_place: Also return what a shard creates or changes in its directory, and which of its inputs it deletes.
         name: The job's id (default: a random one).
         image: What the pods see as their root file system. (default: localhost/host)
         template: A pod template for the leaves, as a file or a mapping: image, volumes, Secrets, sidecars.
@@ -264,6 +267,7 @@ class Submitter(abc.ABC):
             "files": files,
             "copy_files": copy_files,
             "here": here,
+            "in_place": in_place,
             "name": name,
             "image": image,
             "template": template,
