@@ -29,8 +29,10 @@ package struct FileGlob {
 
     /// The regular files or the folders that match, sorted by bytes within each pattern, and each path once. Throws if a pattern matches nothing.
     /// - Parameter warn: called with a warning for each dangling link that matches, and for folders that are left out.
+    /// - Parameter allowsNone: whether a pattern may match nothing after all.
     package static func expand(
         _ patterns: [String], in tree: ReturnedTree? = nil, limit: Int = ScatterGatherSpec.shardLimit,
+        allowsNone: Bool = false,
         warn: (String) -> Void
     ) throws(CoterieError) -> [ShardFile] {
         var files: [ShardFile] = []
@@ -48,7 +50,7 @@ package struct FileGlob {
                 warn("left out \(String(decoding: path, as: UTF8.self).debugDescription): the link leads to no file")
             }
             linkedFolders.formUnion(glob.linkedFolders)
-            guard !glob.found.isEmpty else {
+            guard !glob.found.isEmpty || allowsNone else {
                 warnOfLinks(linkedFolders, beside: seen, warn: warn)
                 throw CoterieError(
                     .badInput, "no file matches \(pattern)",

@@ -3,7 +3,7 @@
 import Model
 
 package struct NameClashes: Sendable {
-    private var first: (problem: String, outcome: String)?
+    private var first: (problem: String, hint: String)?
     private var count: Int = 0
     private var firstEdit: String?
     private var editCount: Int = 0
@@ -15,6 +15,17 @@ package struct NameClashes: Sendable {
     ///   - first: the shard that keeps the name.
     package mutating func add(_ name: String, first: String, second: String) {
         add("\(first) and \(second) both wrote \(name)", "the first of each name and all other files are delivered")
+    }
+
+    /// Records a second file of one name, which is kept too.
+    mutating func add(_ name: String, first: String, second: String, savedAs place: String) {
+        add("\(first) and \(second) both wrote \(name), so the second is saved as \(place)", "all files are delivered")
+    }
+
+    /// Records why a shard's changes are not all applied in place.
+    mutating func add(problem: String) {
+        first = first ?? (problem, "all other files are delivered; check that path, and fetch the result again")
+        count += 1
     }
 
     /// Records a file that the disk takes for one with another name.
@@ -32,7 +43,8 @@ package struct NameClashes: Sendable {
     }
 
     private mutating func add(_ problem: String, _ outcome: String) {
-        first = first ?? (problem, outcome)
+        let remedy: String = "put the input's name, or with --index $COTERIE_SHARD, into the file's name"
+        first = first ?? (problem, "\(outcome); \(remedy)")
         count += 1
     }
 
@@ -51,7 +63,7 @@ package struct NameClashes: Sendable {
                 .conflict,
                 first.problem
                     + (count > 1 ? ", and \(count - 1) more \(count == 2 ? "file clashes" : "files clash")" : ""),
-                hint: "\(first.outcome); put the input's name, or with --index $COTERIE_SHARD, into the file's name")
+                hint: first.hint)
         }
     }
 }

@@ -9,7 +9,8 @@ import Transport
 /// followed. If two shards write the same name, the first shard's file is kept, and ``clashes`` records the conflict so
 /// that the caller can report the delivery as failed. Two names that only this disk takes for one are such a conflict
 /// too, but the second file is kept under another name. So is a file that would replace an input that was edited after
-/// its upload. A file gets no permission that the one it replaces lacked.
+/// its upload. A file gets no permission that the one it replaces lacked, and one whose content is already there is not
+/// written again. The checked files of an in-place job go to an ``InPlaceDelivery`` instead.
 ///
 /// Calls block. Make them on any thread, one at a time, including those of the installations.
 package final class OutputFolder: @unchecked Sendable {
@@ -26,6 +27,7 @@ package final class OutputFolder: @unchecked Sendable {
     package private(set) var clashes: NameClashes = NameClashes()
     /// The local files that the job was given.
     package var inputs: UploadedFiles = UploadedFiles()
+    package private(set) var inPlace: InPlaceDelivery?
 
     private let path: String
     /// The absolute path without links, with a slash at its end.
@@ -53,15 +55,24 @@ package final class OutputFolder: @unchecked Sendable {
 
     deinit { close(top) }
 
+    /// Call this before the first file of an in-place job. See ``InPlaceDelivery/init(root:job:record:state:)``.
+    package func deliverInPlace(job: String, record: PlaceRecord?, state: String) throws(CoterieError) {
+        inPlace = try InPlaceDelivery(root: absolutePath(root), job: job, record: record, state: state)
+    }
+
     /// Starts to receive a shard's archive. Installing a shard again only replaces its files.
     package func begin(shard: Int) throws(CoterieError) -> Installation {
         try Installation(in: Staging(self), shard: shard)
     }
 
-    /// Installs whole archives, one after another, through one hidden directory.
+    /// Installs whole archives, one after another, through one hidden directory. An empty one stands for a shard without files.
     package func install(_ archives: [(shard: Int, bytes: [UInt8])]) throws(CoterieError) {
         let staging = try Staging(self)
         for (shard, bytes) in archives {
+            guard !bytes.isEmpty else {
+                try inPlace?.record?.begin(shard)
+                continue
+            }
             let installation = try Installation(in: staging, shard: shard)
             try installation.take(bytes)
             try installation.finish()
@@ -103,19 +114,23 @@ package final class OutputFolder: @unchecked Sendable {
     /// A hidden staging directory, which is removed when the last installation that uses it ends.
     fileprivate final class Staging {
         let folder: OutputFolder
-        let name: String = ".coterie-" + hexadecimal(UInt64.random(in: 0 ... .max))
+        let name: String
         let descriptor: Int32
         /// The permissions that the user's umask allows.
         let modes: UInt32
 
         init(_ folder: OutputFolder) throws(CoterieError) {
+            let name: String =
+                (folder.inPlace?.stagingPrefix ?? ".coterie-") + hexadecimal(UInt64.random(in: 0 ... .max))
             var info = stat()
             guard mkdirat(folder.top, name, 0o777) == 0,
                 case let opened = openDirectory([name], below: folder.top), fstat(opened, &info) == 0
             else { throw folder.cannotWrite }
             self.folder = folder
+            self.name = name
             descriptor = opened
-            modes = info.permissions
+            // The shards of an in-place job have run with that umask.
+            modes = folder.inPlace == nil ? info.permissions : 0o777
             // The files in it do not have their final modes yet.
             fchmod(opened, info.st_mode & 0o7700)
         }
@@ -143,6 +158,7 @@ package final class OutputFolder: @unchecked Sendable {
             writer = TreeWriter(
                 into: place, label: "the archive of \(staging.folder.describe(shard))", modes: staging.modes)
             writer.respellingTag = OutputFolder.tag(of: shard)
+            if staging.folder.inPlace != nil { writer.ending = [] }
         }
 
         deinit { discard(writer.written) }
@@ -155,6 +171,9 @@ package final class OutputFolder: @unchecked Sendable {
             var left: [TreeWriter.Written] = writer.written
             defer { discard(left) }
             try writer.finish()
+            if let inPlace = staging.folder.inPlace {
+                return try staging.folder.apply(writer, of: shard, from: staging, with: inPlace)
+            }
             let items: [TreeWriter.Written] = staging.folder.withoutClashes(left, of: shard)
             staging.folder.respell(items, of: shard, unpackedBy: writer, in: staging.descriptor)
             for item in items { try staging.folder.check(item, of: shard) }
@@ -166,6 +185,20 @@ package final class OutputFolder: @unchecked Sendable {
             guard let staging = staging.take() else { return }
             for item in items.reversed() { item.remove(below: staging.descriptor) }
         }
+    }
+
+    private func apply(_ writer: TreeWriter, of shard: Int, from staging: Staging, with inPlace: InPlaceDelivery)
+        throws(CoterieError)
+    {
+        for (wanted, saved) in writer.respelled {
+            clashes.add(
+                "\(shown(wanted)) of \(describe(shard))", takenFor: "another of its files", savedAs: shown(saved))
+        }
+        let given: GivenFiles = GivenFiles(decoding: writer.ending ?? [])
+        let unpacked: InPlaceDelivery.Shard = InPlaceDelivery.Shard(
+            number: shard, name: describe(shard), staging: root + staging.name + "/", items: writer.written,
+            given: given, hasDeletions: given.files.values.contains(where: \.isDeleted))
+        try inPlace.apply(unpacked, inputs: &inputs, clashes: &clashes, describe: describe)
     }
 
     /// Returns the items without those whose names another shard has already written, and without everything below
@@ -184,7 +217,7 @@ package final class OutputFolder: @unchecked Sendable {
         }
     }
 
-    private static func tag(of shard: Int) -> String { shard == merge ? "the-merge" : "shard-\(shard)" }
+    static func tag(of shard: Int) -> String { shard == merge ? "the-merge" : "shard-\(shard)" }
 
     /// Chooses other names for the items that the disk takes for files of other shards, and records those as clashes,
     /// together with the ones that `writer` has found within the archive.
@@ -245,6 +278,8 @@ package final class OutputFolder: @unchecked Sendable {
         let target: Int32 = openDirectory(place.dropLast(), below: top)
         guard target >= 0 else { throw failure() }
         defer { close(target) }
+        // The inode of a file with further hard links does not tell its spellings.
+        var isShared: Bool = false
         if item.isDirectory {
             guard mkdirat(target, name, item.mode) == 0 || errno == EEXIST else { throw failure() }
         } else {
@@ -255,23 +290,31 @@ package final class OutputFolder: @unchecked Sendable {
             let new: String = root + ([staging.name] + item.path).joined(separator: "/")
             let replaced: stat? = UploadedFiles.status(old)
             let change: UploadedFiles.Change? = replaced == nil ? nil : inputs.change(of: old)
-            if let replaced { OutputFolder.limitAccess(to: item.name, in: source, like: replaced) }
-            if change == nil {
-                guard renameat(source, item.name, target, name) == 0 else { throw failure() }
-                if inputs.contains(old) { inputs.add([old]) }
-            } else if let change, !OutputFolder.areEqual(old, new) {
+            if let replaced {
+                OutputFolder.setAccess(of: item.name, in: source, to: item.mode & replaced.permissions, like: replaced)
+            }
+            if let replaced, OutputFolder.areEqual(old, new) {
+                // The file keeps its inode and time, so that make and backups see no change.
+                unlinkat(source, item.name, 0)
+                if change == nil {
+                    OutputFolder.setAccess(of: name, in: target, to: item.mode & replaced.permissions, like: replaced)
+                }
+                isShared = replaced.st_nlink > 1
+            } else if let change {
                 let suffix: String = OutputFolder.freeSuffix(of: old, for: new, tag: OutputFolder.tag(of: shard))
                 guard renameat(source, item.name, target, name + suffix) == 0 else { throw failure() }
                 let saved: [String] = place.dropLast() + [name + suffix]
                 owners[Respellings.key(saved)] = Owner(shard: shard, isDirectory: false)
                 clashes.add(shown(place), change, resultOf: describe(shard), savedAs: shown(saved))
             } else {
-                // An earlier delivery has put this content there.
-                unlinkat(source, item.name, 0)
+                guard renameat(source, item.name, target, name) == 0 else { throw failure() }
+                if inputs.contains(old) { inputs.add([old]) }
             }
         }
         var info = stat()
-        if fstatat(target, name, &info, AT_SYMLINK_NOFOLLOW) == 0, info.st_ino != 0 { byInode[info.st_ino] = place }
+        if !isShared, fstatat(target, name, &info, AT_SYMLINK_NOFOLLOW) == 0, info.st_ino != 0 {
+            byInode[info.st_ino] = place
+        }
         guard owners[item.key] == nil else { return }
         for key in [item.key, Respellings.key(place)] {
             owners[key] = Owner(shard: shard, isDirectory: item.isDirectory)
@@ -284,7 +327,7 @@ package final class OutputFolder: @unchecked Sendable {
     }
 
     /// The ending of a name beside `path` that is free, or has the content of `new` from an earlier delivery.
-    private static func freeSuffix(of path: String, for new: String, tag: String) -> String {
+    static func freeSuffix(of path: String, for new: String, tag: String) -> String {
         var (suffix, number): (String, Int) = (".~\(tag)~", 1)
         while fileStatus(path + suffix) != nil, !areEqual(path + suffix, new) {
             number += 1
@@ -293,13 +336,13 @@ package final class OutputFolder: @unchecked Sendable {
         return suffix
     }
 
-    /// Takes from a regular file the permissions that `old` does not give. Disks without modes refuse these calls.
-    private static func limitAccess(to name: String, in directory: Int32, like old: stat) {
+    /// Gives a regular file a mode, and the group of `old`. Disks without modes refuse these calls.
+    static func setAccess(of name: String, in directory: Int32, to wanted: mode_t, like old: stat) {
         var new: stat = stat()
         guard old.kind == S_IFREG, fstatat(directory, name, &new, AT_SYMLINK_NOFOLLOW) == 0, new.kind == S_IFREG else {
             return
         }
-        var mode: mode_t = new.permissions & old.permissions
+        var mode: mode_t = wanted
         // The members of another group had only the permissions of everybody.
         if new.st_gid != old.st_gid, fchownat(directory, name, .max, old.st_gid, AT_SYMLINK_NOFOLLOW) != 0 {
             mode &= 0o707 | (old.permissions & 0o7) << 3

@@ -127,9 +127,11 @@ package struct ProjectTree: Sendable {
 
     /// All that a command has written into a directory. The files have no times: they are dated by the clock of the machine
     /// that receives them.
-    package init(output directory: String) throws(CoterieError) {
+    /// - Parameter changed: further entries, with all folders above them, relative to the directory `work`.
+    package init(output directory: String, changed: [String] = [], in work: String = ".") throws(CoterieError) {
         let root: [String] = try ProjectTree.directory(directory).pathComponents()
         try list(Folder(shown: "$COTERIE_OUT", root: root, place: [], isOutput: true), at: [], nil)
+        if !changed.isEmpty { try add(changed: changed, below: ProjectTree.directory(work)) }
         sort()
         for index in files.indices { files[index].entry.modified = nil }
         listed = [:]
@@ -218,6 +220,31 @@ package struct ProjectTree: Sendable {
             }
             (file.entry.path, file.entry.kind) = (name, .hardLink(to: file.entry.path))
             files.append(file)
+        }
+    }
+
+    /// A link that leads outside is left out, because commands make such links to reach their hosts' files.
+    private mutating func add(changed paths: [String], below top: String) throws(CoterieError) {
+        for name in paths.sorted(by: precedes) {
+            let (path, place): (String, [String]) = (top + "/" + name, name.pathComponents())
+            guard let info = fileStatus(path) else { throw cannotRead(name) }
+            if let other = listed[Array(name.utf8)], other.entry.kind != .directory || info.kind != S_IFDIR {
+                throw CoterieError(.badInput, "\(name.debugDescription) is both in its directory and in $COTERIE_OUT")
+            }
+            switch info.kind {
+            case S_IFDIR: try add(place[...], .directory, info, from: .path(path))
+            case S_IFREG: try add(place[...], .file(bytes: UInt64(info.st_size)), info, from: .path(path))
+            case S_IFLNK:
+                guard let written = linkTarget(path) else { throw cannotRead(name) }
+                if let target = ProjectTree.target(
+                    written, of: path, root: top.pathComponents(), inner: place.dropLast())
+                {
+                    try add(place[...], .link(to: target), info, from: .path(path))
+                } else {
+                    leaveOut(name, "the link leads out of the directory, to \(written.debugDescription)")
+                }
+            default: leaveOut(name, "it is a socket, a pipe or a device")
+            }
         }
     }
 

@@ -65,6 +65,8 @@ package final class TreeWriter: @unchecked Sendable {
     var respellingTag: String?
     private(set) var respelled: [(wanted: [String], saved: [String])] = []
     private var respellings: Respellings = Respellings()
+    /// If set, it gets the bytes that follow the archive's end marker.
+    var ending: [UInt8]?
     /// The mapping from the archive's modification times to the times that ``finish()`` has given the files.
     package private(set) var times = ArrivalTimes([])
 
@@ -122,6 +124,7 @@ package final class TreeWriter: @unchecked Sendable {
                 try write(entry)
             }
         }
+        if reader.isComplete { ending? += bytes.suffix(max(0, taken - reader.position - TarEntry.end.count)) }
     }
 
     /// Whether the next bytes begin an entry.

@@ -11,6 +11,9 @@ package final class FileDelivery {
     private static let batchBytes: Int = 4 << 20
     private static let batchArchives: Int = 256
 
+    /// The number of shards whose files an earlier delivery has put in place.
+    package private(set) var skipped: Int = 0
+
     private let folder: OutputFolder
     private let loop: EventLoop
     private var archives: [(shard: Int, bytes: [UInt8])] = []
@@ -27,7 +30,8 @@ package final class FileDelivery {
     /// Results are installed in the order of these calls.
     package func add(_ result: StoredResult) async throws(CoterieError) {
         let size: Int = result.size(of: .files)
-        guard size > 0 else { return }
+        guard size > 0 || folder.inPlace?.record != nil && result.head.state == .done else { return }
+        if folder.inPlace?.hasApplied(result.head.shard) == true { return skipped += 1 }
         guard size <= FileDelivery.smallBytes else {
             try await flush()
             return try await result.installFiles(in: folder, isMerge: false, on: loop)

@@ -6,7 +6,7 @@ import Model
 import ScatterJobs
 
 extension UploadedFiles {
-    fileprivate static var folder: String { DefaultPaths.stateDirectory + "/uploads" }
+    package static var folder: String { DefaultPaths.stateDirectory + "/uploads" }
 
     /// The present state of a new job's files. The inputs of earlier stages count as its own, because its results may
     /// replace them.

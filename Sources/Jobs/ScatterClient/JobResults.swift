@@ -123,6 +123,8 @@ extension ScatterJob {
 extension JobHandle {
     /// Checks a folder that has received all files of this job.
     package func check(_ folder: OutputFolder) async throws(CoterieError) -> (doubt: CoterieError?, warning: String?) {
+        // Such a job discards nothing, and its files belong among others.
+        guard !job.spec.inPlace else { return (nil, nil) }
         let (hasFile, warning): (Bool, String?) = await loop.blocking {
             (folder.hasReceivedFile, folder.otherFilesWarning())
         }

@@ -12,10 +12,17 @@ extension CommandProcess.End {
 
     /// Archives the directory into ``files``, with a ``FileList``. If archiving fails, the attempt fails too. An attempt that had already
     /// failed keeps its original reason.
-    mutating func collectFiles(from directory: String, scratch: String, on loop: EventLoop) async {
+    /// - Parameter inPlace: adds its changes.
+    mutating func collectFiles(
+        from directory: String, inPlace: InPlaceShard? = nil, scratch: String, on loop: EventLoop
+    ) async {
         do throws(CoterieError) {
-            let tree = try await loop.blocking {
-                Result { () throws(CoterieError) in try ProjectTree(output: directory) }
+            let tree: InPlaceShard.Changes = try await loop.blocking {
+                Result { () throws(CoterieError) -> InPlaceShard.Changes in
+                    if let inPlace { return try inPlace.collect() }
+                    let output: ProjectTree = try ProjectTree(output: directory)
+                    return (output.files, GivenFiles(), output.warnings)
+                }
             }.get()
             var warnings = Array(tree.warnings.prefix(CommandProcess.End.warningLimit))
             if tree.warnings.count > warnings.count {
@@ -40,7 +47,7 @@ extension CommandProcess.End {
                     throw CoterieError(.tooLarge, "they exceed \(ShardTask.Result.failedFilesLimit >> 30) GiB")
                 }
             }
-            try archive.append(lister.finish().trailer)
+            try archive.append(tree.given.encoded + lister.finish().trailer)
             (files, facts.fileBytes) = (archive, Int(archive.count))
         } catch {
             let why: String = "\(error)".clipped(GatherFailure.errorBytes)

@@ -123,9 +123,13 @@ extension Cluster {
             }
             (request.files, warnings) = (tree.files, warnings + tree.warnings)
             request.client = .swift
+            var inputs: [ShardFile] = []
+            if case .files(let paths) = input, !spec.shardsAreRows { inputs = paths.map { ShardFile($0) } }
+            let root: String? = spec.inPlace ? try PlaceRecord.root(for: spec, inputs: inputs) : nil
             let job = try await api.submit(request)
             do {
                 try scope.adopt(job.handle)
+                if let root { try await job.handle.remember(root: root) }
                 operations.limitWaiting(of: job.handle)
                 return warnings + (try await job.upload.value())
             } catch {

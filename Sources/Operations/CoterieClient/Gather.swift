@@ -79,6 +79,15 @@ public struct Gather: Sendable, Identifiable {
         }
     }
 
+    /// Waits for the end of a job with ``ScatterOptions/inPlace`` that this machine has submitted, and applies its shards'
+    /// changes to the folder of their inputs. After an interruption, a further call applies the rest.
+    public func saveFiles() async throws {
+        try await withHandle(waits: true) { handle, _ in
+            let warnings = JobWarnings(following: handle, onWarning: warn)
+            try await ResultReading(handle).installFiles(in: nil, onWarning: warnings.warn)
+        }
+    }
+
     /// The result of one shard, also of one that failed. Nil if the shard has not finished.
     public func result(ofShard shard: Int) async throws -> ShardOutput? {
         try await withHandle { handle, _ in

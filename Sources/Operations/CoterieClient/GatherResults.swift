@@ -152,15 +152,21 @@ final class ResultReading {
     }
 
     /// Waits for the job's end, and installs the files of its shards and its merge.
-    func installFiles(in folder: OutputFolder, onWarning: (String) -> Void) async throws(CoterieError) {
+    /// - Parameter named: nil for the folder of an in-place job's inputs.
+    func installFiles(in named: OutputFolder?, onWarning: (String) -> Void) async throws(CoterieError) {
         let notes = ResultReader(handle, follows: true, onlyNotes: true)
-        folder.inputs = await handle.uploadedFiles()
+        guard let folder = try await handle.folder(named: named) else {
+            throw CoterieError(
+                .badInput, "this machine has not submitted gather \(handle.id) in place", hint: "use saveFiles(to:)")
+        }
+        defer { folder.inPlace?.notice.map(onWarning) }
         let delivery = FileDelivery(to: folder, on: handle.loop)
         while let result = try await notes.next(beforeWaiting: delivery.flush) { try await delivery.add(result) }
         try await delivery.flush()
         if notes.releasedCount > 0 { throw removed }
         let failure: CoterieError? = await failure()
         if failure == nil { try await notes.merged()?.installFiles(in: folder, isMerge: true, on: handle.loop) }
+        try handle.endDelivery(into: folder)
         let (doubt, folderWarning) = try await handle.check(folder)
         folderWarning.map(onWarning)
         for warning in handle.job.warnings { onWarning(warning) }

@@ -12,17 +12,23 @@ struct CommandLineInput: Sendable {
     let path: String?
     /// How the input is split into shards; nil if that is still to be chosen from the input's size.
     let sharder: ScatterGatherSpec.Sharder?
+    /// The files and folders of `--files`.
+    let matches: [ShardFile]
     private let presumesDecompression: Bool
     private let files: [LocalShard]
 
     /// Checks the input as far as that is possible without reading it. Only a sample sheet (`--rows`) is read here.
-    init(_ flags: SourceFlags, _ options: JobOptions, for spec: ScatterGatherSpec) throws(CoterieError) {
+    /// - Parameter finished: see ``InPlaceCommand/finished``.
+    init(_ flags: SourceFlags, _ options: JobOptions, for spec: ScatterGatherSpec, without finished: Set<[UInt8]>?)
+        throws(CoterieError)
+    {
         (path, sharder) = (flags.input == "-" ? nil : flags.input, try options.sharder())
         presumesDecompression = options.sharders.isEmpty
         var doubts: [String] = []
-        let matches: [ShardFile]
         do {
-            matches = try FileGlob.expand(spec.fromJob == nil ? flags.files : []) { doubts.append($0) }
+            let patterns: [String] = spec.fromJob == nil ? flags.files : []
+            matches = try FileGlob.expand(patterns, allowsNone: finished != nil) { doubts.append($0) }
+                .filter { finished?.contains(Array($0.head.path.utf8)) != true }
         } catch {
             doubts.forEach(writeWarning)
             throw error

@@ -176,8 +176,8 @@ package struct GatherResult: ParsableCommand {
             throw CoterieError(
                 .notFound, "shard \(shard) of gather \(id) has no result", hint: "see: coterie gather shards \(id)")
         }
-        await display.protectInputs(of: handle)
         let printer = ResultPrinter(display, line: ProgressLine())
+        try await printer.openFolder(for: handle)
         try await printer.showNotes(of: result)
         try await result.read(.output, printer.write)
         try await printer.flush()

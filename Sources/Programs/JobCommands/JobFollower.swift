@@ -19,6 +19,7 @@ struct JobDisplay {
     let flags: ResultFlags
     let client: ClusterClient
     let loop: EventLoop
+    /// That of `--out`.
     let folder: OutputFolder?
     /// Whether SIGINT and SIGTERM cancel the job. Otherwise they only end this process.
     var cancelsOnSignal = false
@@ -31,6 +32,8 @@ struct JobDisplay {
     var follows = true
     /// Whether to print the results of the shards even if the job has a merge.
     var isUnmerged = false
+    /// Whether this command may go on to submit a job for the rest of this one's work.
+    var isFollowedByJob: Bool = false
 
     init(_ flags: ResultFlags, client: ClusterClient, loop: EventLoop) throws(CoterieError) {
         self.flags = flags
@@ -38,16 +41,15 @@ struct JobDisplay {
         self.loop = loop
         folder = try flags.out.map { path throws(CoterieError) in try OutputFolder(path: path) }
     }
-
-    /// Call this before the first file is installed.
-    func protectInputs(of handle: JobHandle) async {
-        if let folder { folder.inputs = await handle.uploadedFiles() }
-    }
 }
 
 final class JobFollower {
     /// The most stages and nodes that the progress display shows.
     private static let progressLines: Int = 13
+
+    /// Whether all results that the job has are delivered, whatever its outcome.
+    private(set) var hasDelivered: Bool = false
+    var clash: CoterieError? { printer.clash }
 
     private let display: JobDisplay
     private let loop: EventLoop
@@ -129,6 +131,8 @@ final class JobFollower {
         }
         while isEnding { await loop.sleep(.seconds(1)) }
         let code = try await conclude(handle)
+        try handle.endDelivery(into: printer.folder, isLast: !display.isFollowedByJob && !display.isUnmerged)
+        hasDelivered = true
         if let error = printer.clash ?? (code == 0 ? printer.doubt : nil) { throw error }
         if code != 0 { throw Invocation.Exit(code: code) }
     }

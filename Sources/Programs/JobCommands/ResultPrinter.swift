@@ -22,6 +22,8 @@ final class ResultPrinter {
     /// `--strict`, the same problem is only a warning.
     private(set) var doubt: CoterieError?
     private(set) var equalFailures: EqualFailures = EqualFailures()
+    /// Where the job's files go, if anywhere.
+    private(set) var folder: OutputFolder?
 
     private let display: JobDisplay
     private let line: ProgressLine
@@ -39,7 +41,8 @@ final class ResultPrinter {
     private var headerWarning: String?
     private var folderWarning: String?
     private var files = FileNotes()
-    private let delivery: FileDelivery?
+    private var delivery: FileDelivery?
+    private var hasNamedKeptFiles: Bool = false
     /// Whether a returned file could not get its name. Cached here, because another thread uses the output
     /// folder while it installs files.
     private var hasClash = false
@@ -49,14 +52,28 @@ final class ResultPrinter {
     init(_ display: JobDisplay, line: ProgressLine) {
         self.display = display
         self.line = line
-        delivery = display.folder.map { FileDelivery(to: $0, on: display.loop) }
+    }
+
+    /// Call this before the first result.
+    func openFolder(for handle: JobHandle) async throws(CoterieError) {
+        folder = try await handle.folder(named: display.folder)
+        delivery = folder.map { FileDelivery(to: $0, on: display.loop) }
+    }
+
+    /// Call this when files have been installed.
+    private func checkFolder() {
+        hasClash = clash != nil
+        guard !hasNamedKeptFiles, let notice = folder?.inPlace?.notice else { return }
+        hasNamedKeptFiles = true
+        line.clear()
+        writeWarning(notice)
     }
 
     /// The error if a returned file could not get its name, which fails the delivery.
-    var clash: CoterieError? { display.folder?.clashes.error }
+    var clash: CoterieError? { folder?.clashes.error }
 
     /// Whether some output files have not been saved locally, so that the cluster must keep them.
-    private var lacksFiles: Bool { display.folder == nil ? files.hasFiles : hasClash }
+    private var lacksFiles: Bool { folder == nil ? files.hasFiles : hasClash }
 
     func print(_ handle: JobHandle) async throws(CoterieError) {
         let isMerged = handle.job.spec.merge != nil && !display.isUnmerged
@@ -67,7 +84,7 @@ final class ResultPrinter {
         }
         position = (start, start)
         foldsFailures = display.follows || handle.job.state.isTerminal
-        await display.protectInputs(of: handle)
+        try await openFolder(for: handle)
         let results = JobResults(handle, from: start, follows: display.follows, onlyNotes: isMerged)
         let reader = results.reader
         self.results = results
@@ -90,9 +107,9 @@ final class ResultPrinter {
                 noteMissingProgram(in: text, of: "the merge", on: merged.head.node)
             }
             files.add(merge: merged.head)
-            if let folder = display.folder {
+            if let folder {
                 try await merged.installFiles(in: folder, isMerge: true, on: display.loop)
-                hasClash = clash != nil
+                checkFolder()
             }
             try await merged.read(.output, write)
         }
@@ -100,7 +117,7 @@ final class ResultPrinter {
         let job = handle.job
         // Check whether the output folder has files that are not from this job. That is possible only if this command
         // has delivered the whole result, because an earlier command may otherwise have put files of this job there.
-        if let folder = display.folder, start == 0, reader.releasedCount == 0, !display.isUnmerged {
+        if let folder, start == 0, reader.releasedCount == 0, !display.isUnmerged {
             (doubt, folderWarning) = try await handle.check(folder)
         }
         if let headerDoubt = job.doubt(about: headerWarning, code: .failed) {
@@ -112,7 +129,7 @@ final class ResultPrinter {
         let isWhole = !display.isUnmerged && !lacksFiles && doubt == nil && !isIncomplete
         if isWhole, results.awaitsAcknowledgement {
             let isSkim: Bool = await !display.loop.blocking(PipeReader.hasReadAll)
-            display.client.endsSessionWithNextCommand = true
+            display.client.endsSessionWithNextCommand = !display.isFollowedByJob
             await results.acknowledgeAll(upTo: position.written, isSkim: isSkim)
         } else if display.acknowledgesParts {
             await acknowledge()
@@ -137,7 +154,13 @@ final class ResultPrinter {
 
     /// What else the user should know beside the job's outcome.
     func hints(_ job: ScatterJob) -> [String] {
-        var hints: [String] = display.folder == nil ? files.reminder(job: job.id).map { [$0] } ?? [] : []
+        var hints: [String] = folder == nil ? files.reminder(job: job.id).map { [$0] } ?? [] : []
+        if job.spec.inPlace, folder == nil, files.hasFiles {
+            hints.append("nothing is put in place, because no folder is recorded for this job on this machine")
+        }
+        if let skipped = delivery?.skipped, skipped > 0, !display.isFollowedByJob {
+            hints.append("the files of \(skipped) of the shards were put in place before; --out DIR fetches them again")
+        }
         if job.spec.resources.memoryBytes > 0,
             job.failures.contains(where: { $0.cause == .exited(128 + SIGKILL) || $0.cause == .signalled(SIGKILL) })
         {
@@ -209,7 +232,7 @@ final class ResultPrinter {
         files.add(head)
         guard let delivery else { return }
         try await delivery.add(result)
-        hasClash = clash != nil
+        checkFolder()
     }
 
     private func noteMissingProgram(in standardError: [UInt8], of who: String, on node: String) {
@@ -247,7 +270,7 @@ final class ResultPrinter {
             isWriting = true
             defer { isWriting = false }
             try await delivery.flush()
-            hasClash = clash != nil
+            checkFolder()
         }
         guard !buffer.isEmpty else { return position.written = position.buffered }
         let bytes = buffer

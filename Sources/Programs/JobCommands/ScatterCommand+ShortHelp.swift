@@ -18,6 +18,7 @@ extension ScatterCommand {
 
         RESULTS:
           --merge <command>     Pass all results through this command.
+          --in-place            Bring back what shards create or change, beside their inputs.
           --out <dir>           Fetch the files that shards write into $COTERIE_OUT.
           --cache               Reuse the results of shards that have run before.
           --detach              Print the job's id, and do not wait.

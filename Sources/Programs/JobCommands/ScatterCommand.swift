@@ -26,6 +26,7 @@ package struct ScatterCommand: ParsableCommand {
 
             coterie scatter --leaf 'grep ERROR' --ok-exit 0,1 --shards 12 --input big.log
             coterie scatter --files 'photos/*.jpg' --leaf 'convert "$1" -resize 50% "$COTERIE_OUT/${1##*/}"' --out small
+            coterie scatter --files 'photos/**/*.jpg' --in-place --leaf 'convert "$1" "${1%.*}.png"'
             coterie scatter --rows samples.csv --file-column reads --cache --leaf 'echo "$sample"; wc -l < "$reads"'
             coterie scatter --each "$bams" --cache --leaf 'samtools flagstat "$sample.bam"'
             coterie scatter --csv --input orders.csv.gz --workdir . --leaf 'python3 score.py'
@@ -106,9 +107,11 @@ package struct ScatterCommand: ParsableCommand {
     private typealias LocalParts = (input: CommandLineInput, files: [TreeFile], template: ManifestFile?)
 
     /// Finds and checks the job's files. The checks depend on the job's rules, and so on the cluster. This call blocks.
-    private func localParts(of spec: ScatterGatherSpec, _ options: JobOptions) throws -> LocalParts {
+    private func localParts(of spec: ScatterGatherSpec, _ options: JobOptions, without finished: Set<[UInt8]>? = nil)
+        throws -> LocalParts
+    {
         let warnings: [String] = try options.check()
-        let input = try CommandLineInput(source, options, for: spec)
+        let input = try CommandLineInput(source, options, for: spec, without: finished)
         for warning in warnings + spec.commandWarnings { writeWarning(warning) }
         let files: [TreeFile] = try shipped.list(isStrict: spec.strict).files
         return (input, files, try readTemplate())
@@ -124,10 +127,16 @@ package struct ScatterCommand: ParsableCommand {
         var options: JobOptions = options
         support.chooseRules(for: &options).forEach(writeWarning)
         var spec: ScatterGatherSpec = try options.spec(id: id)
+        let changesInputs: Bool = spec.inPlace && output.out == nil
+        let inPlace: InPlaceCommand? =
+            changesInputs && !submission.detach ? try InPlaceCommand(spec, source, output, client, loop) : nil
+        guard try await inPlace?.finishInterruptedRun() ?? true else { return }
         let (plan, files, templateFile): LocalParts = try await loop.blocking {
-            [spec, options, command = UnsafeTransfer(self)] in
-            Result { try command.value.localParts(of: spec, options) }
+            [spec, options, finished = inPlace?.finished, command = UnsafeTransfer(self)] in
+            Result { try command.value.localParts(of: spec, options, without: finished) }
         }.get()
+        if let inPlace, inPlace.finished != nil, plan.matches.isEmpty { return try inPlace.endWithoutJob() }
+        let root: String? = changesInputs ? try PlaceRecord.root(for: spec, inputs: plan.matches) : nil
         try plan.checkStandardInput(options, for: spec)
         // The input is first read here, after the cluster has answered, so that none is consumed if there is no
         // cluster.
@@ -152,7 +161,11 @@ package struct ScatterCommand: ParsableCommand {
         display.cancelsOnSignal = true
         do {
             let job = try await api.submit(request)
+            if let root, let tag = try await job.handle.remember(root: root) {
+                try inPlace?.begin(job: id, tag: tag, inputs: plan.matches)
+            }
             try await JobFollower(display).show(job.handle, upload: job.upload, detaches: submission.detach)
+            if let clash = inPlace?.clash { throw clash }
         } catch let error as CoterieError where output.propagate {
             Invocation.fail(error, code: Model.ExitCode.ownFailure.rawValue)
         }

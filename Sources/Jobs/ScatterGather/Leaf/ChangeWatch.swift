@@ -64,6 +64,12 @@ final class ChangeWatch {
         return nil
     }
 
+    /// Like ``changedNames(in:upper:)``, but a nil leaves the caller no duty.
+    func knownChanges(in directory: RawPath) -> Set<RawPath>? {
+        guard let known = directories[directory], add(directory, as: directory) == known else { return nil }
+        return changed[directory] ?? []
+    }
+
     /// Watches an entry that is in its known state, or a directory whose contents are not restored.
     func watch(_ path: RawPath) { _ = add(path, as: path) }
 

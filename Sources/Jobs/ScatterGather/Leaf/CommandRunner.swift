@@ -34,6 +34,7 @@ final class CommandRunner: ShardRunner {
     /// The standard error of the command that ``stop(then:)`` has ended.
     private var lastErrors: OutputTail?
     private var bundle: PlacedBundle?
+    private var inPlace: InPlaceShard?
     /// The job's data, if its shards are lists of references.
     private let references: JobHandle?
     private let checkpoints: LeafCheckpoints?
@@ -76,7 +77,7 @@ final class CommandRunner: ShardRunner {
         let input: ResultBuffer = resolved?.input ?? task.input
         bundle = spec.shardsAreFiles ? PlacedBundle(input, in: workspace.directory) : nil
         keeper = checkpoints.map { CheckpointKeeper(for: task, in: $0) }
-        guard bundle != nil || keeper != nil else {
+        guard bundle != nil || keeper != nil || spec.inPlace else {
             do { try start(task, resolved: resolved) } catch { fail(task, error) }
             return
         }
@@ -87,12 +88,23 @@ final class CommandRunner: ShardRunner {
                     try await loop.blocking { Result { () throws(CoterieError) in try place.restoreInitial() } }.get()
                 }
                 try await bundle?.unpack(input, on: loop)
-                guard try await keeper?.fetch() ?? true, onEnd != nil, !task.isDropped else {
+                let isRestored: Bool = try await keeper?.fetch() ?? true
+                if isRestored, spec.inPlace { try await noteInputs(input) }
+                guard isRestored, onEnd != nil, !task.isDropped else {
                     return finish(task, ShardTask.Result(.cancelled))
                 }
                 try start(task, resolved: resolved)
             } catch { fail(task, error) }
         }
+    }
+
+    private func noteInputs(_ input: ResultBuffer) async throws(CoterieError) {
+        let file: String? = spec.shardsAreFiles && bundle == nil ? try workspace.place(input) : nil
+        inPlace = try await loop.blocking { [paths = bundle?.paths ?? [], checkpoint = spec.checkpoint, workspace] in
+            Result { () throws(CoterieError) in
+                try InPlaceShard(file: file, bundle: paths, checkpoint: checkpoint, in: workspace)
+            }
+        }.get()
     }
 
     private func fail(_ task: ShardTask, _ error: CoterieError) {
@@ -165,7 +177,8 @@ final class CommandRunner: ShardRunner {
             }
             if let given = resolved?.standardInput, given.count > 0 { input = .descriptor(try given.descriptor()) }
         } else if spec.shardsAreFiles {
-            let path = try workspace.place(resolved?.input ?? task.input)
+            let path: String =
+                if let placed = inPlace?.file { placed } else { try workspace.place(resolved?.input ?? task.input) }
             file = open(workspace.directory + "/" + path, O_RDONLY | O_CLOEXEC)
             first = .text(ShardBundle.operand(path))
             input = file < 0 ? .null : .descriptor(file)
@@ -187,6 +200,7 @@ final class CommandRunner: ShardRunner {
         } else if task.input.count > 0 {
             input = .descriptor(try task.input.descriptor())
         }
+        if rules == .checked, case .text(let argument) = first { workspace.makeOutputFolders(for: argument) }
         if let keeper {
             keeper.onOutdated = { [weak self] in
                 if task === self?.current { self?.process?.stop(as: .cancelled, wait: .zero) }
@@ -229,9 +243,13 @@ final class CommandRunner: ShardRunner {
             case .notStored, .cancelled: false
             default: !isStuck && task.mayBeLastAttempt(end.outcome, in: spec)
             }
-        guard wantsFiles, !task.isDropped, workspace.hasOutput else { return finish(task, after: end) }
+        if wantsFiles { workspace.removeUnusedOutputFolders() }
+        let changes: InPlaceShard? = end.outcome == .exited(0) ? inPlace : nil
+        guard wantsFiles, !task.isDropped, changes != nil || workspace.hasOutput else {
+            return finish(task, after: end)
+        }
         loop.spawn { [self] in
-            await end.collectFiles(from: workspace.output, scratch: options.scratch, on: loop)
+            await end.collectFiles(from: workspace.output, inPlace: changes, scratch: options.scratch, on: loop)
             finish(task, after: end)
         }
     }
@@ -251,6 +269,7 @@ final class CommandRunner: ShardRunner {
 
     private func finish(_ task: ShardTask, _ result: ShardTask.Result) {
         workspace.isAbandoned = isStuck
+        inPlace = nil
         if let keeper = keeper.take() {
             keeper.close()
             if !isStuck { checkpoints?.place.clear() }
@@ -262,6 +281,7 @@ final class CommandRunner: ShardRunner {
         } then: { [self] written in
             var result: ShardTask.Result = result
             switch written {
+            case .success where spec.inPlace && result.outcome == .exited(0): break
             case .success(let paths): result.facts.noteDiscarded(paths.filter { $0.text != spec.checkpoint })
             case .failure(let error): onGiveUp?("cannot restore the working directory: \(error.message)", "")
             }

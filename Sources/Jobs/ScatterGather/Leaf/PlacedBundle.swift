@@ -11,6 +11,8 @@ import Wire
 /// Sendable, because one thread at a time uses it.
 final class PlacedBundle: @unchecked Sendable {
     let head: ShardBundle
+    /// The paths of all its entries.
+    private(set) var paths: [RawPath] = []
     private let headBytes: Int
     private let directory: String
     /// The paths that unpacking has created, without those below another such path. Removing them removes the bundle.
@@ -84,6 +86,7 @@ final class PlacedBundle: @unchecked Sendable {
         guard isShippable(entry.path.pathComponents().joined(separator: "/")), !entry.path.isAbsolutePath else {
             throw CoterieError(.badInput, "invalid name for a shipped file: \(entry.path.debugDescription)")
         }
+        paths.append(RawPath(entry.path.pathComponents().joined(separator: "/")))
         var path = RawPath()
         for name in entry.path.pathComponents() {
             path = path / RawPath(name)

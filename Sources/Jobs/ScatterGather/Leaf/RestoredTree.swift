@@ -166,6 +166,24 @@ struct RestoredTree {
 
     // MARK: - After a shard
 
+    /// The entries that are new or not in their known state, without the contents of new directories.
+    mutating func changedEntries(in folder: RawPath = RawPath()) -> [RawPath] {
+        let entries: [RawPath: PathStatus] = knownEntries(of: folder)
+        var changed: [RawPath] = []
+        for name in watch?.knownChanges(in: top / folder) ?? listSuspects(in: folder, entries) {
+            let path: RawPath = folder / name
+            guard !kept.contains(path), !mounts.contains(top / path), let found = PathStatus(top / path) else {
+                continue
+            }
+            if found.isDirectory, entries[name]?.isDirectory == true || shelters.contains(path) {
+                changed += changedEntries(in: path)
+            } else if found != entries[name] {
+                changed.append(path)
+            }
+        }
+        return changed
+    }
+
     /// Restores the known state. Returns the files that the shard has written.
     mutating func restore() throws(CoterieError) -> [RawPath] {
         var discarded: [RawPath] = []

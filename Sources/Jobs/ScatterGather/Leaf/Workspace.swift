@@ -45,6 +45,8 @@ final class Workspace: @unchecked Sendable {
     private var comparisonCost: ComparisonCost = ComparisonCost()
     private let mountWatch: MountWatch = MountWatch()
     private var placed: (input: PlacedPath, stamp: PathStatus?)?
+    /// What ``makeOutputFolders(for:)`` has made, from the top down.
+    private var outputFolders: [RawPath] = []
 
     init(scratch: String) throws(CoterieError) {
         top = try makeScratch(in: scratch)
@@ -206,6 +208,26 @@ final class Workspace: @unchecked Sendable {
         return false
     }
 
+    /// If `$1` is a path in a folder of the working directory, makes that folder in ``output`` too.
+    func makeOutputFolders(for argument: String) {
+        let names: [String] = argument.pathComponents().filter { $0 != "." }.dropLast()
+        guard !names.isEmpty, !argument.isAbsolutePath, !names.contains(".."),
+            PathStatus(work / RawPath(names.joined(separator: "/") + "/"))?.isDirectory == true
+        else { return }
+        var folder: RawPath = RawPath(output)
+        for name in names {
+            folder = folder / RawPath(name)
+            if mkdir(folder.c, 0o777) == 0 { outputFolders.append(folder) }
+        }
+    }
+
+    /// Removes those of the folders of `$1` that the shard has not used, because they are no result.
+    func removeUnusedOutputFolders() {
+        for folder in outputFolders.prefix(while: { PathStatus($0)?.isDirectory == true }).reversed() {
+            rmdir(folder.c)
+        }
+    }
+
     // MARK: - Stream leaves
 
     /// Watches the whole working directory for written files. For a stream leaf, whose command keeps running, so that
@@ -235,9 +257,14 @@ final class Workspace: @unchecked Sendable {
         return nil
     }
 
-    /// Restores the known state. Returns the files that the shard has written outside of ``output``.
-    func tidy() throws(CoterieError) -> [RawPath] {
-        var discarded: [RawPath] = []
+    /// What the shard may have created or changed in the working directory. See ``RestoredTree/changedEntries(in:)``.
+    func changedEntries() -> [RawPath] {
+        prepareTrees()
+        changeWatch?.collect()
+        return PathStatus(work)?.isDirectory == true ? tree.changedEntries() : []
+    }
+
+    private func prepareTrees() {
         let mounts: Set<RawPath> = mountWatch.points()
         // A change may have been hidden by a mount that is gone now.
         if mounts != tree.mounts { changeWatch?.forgetDirectories() }
@@ -249,6 +276,13 @@ final class Workspace: @unchecked Sendable {
         }
         prepare(&tree)
         for index in neighbours.indices { prepare(&neighbours[index]) }
+    }
+
+    /// Restores the known state. Returns the files that the shard has written outside of ``output``.
+    func tidy() throws(CoterieError) -> [RawPath] {
+        var discarded: [RawPath] = []
+        prepareTrees()
+        outputFolders = []
         if let placed, placed.input.isInSameDirectory, let stamp = PathStatus(work / placed.input.path) {
             if placed.stamp.map(stamp.isWritten(since:)) ?? true { discarded.append(placed.input.path) }
             (work / placed.input.path).remove()

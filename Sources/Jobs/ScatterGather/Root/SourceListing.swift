@@ -111,7 +111,10 @@ final class SourceListing {
 
     /// The files of all shards and merges as one folder.
     func tree() throws(CoterieError) -> ReturnedTree {
-        let tree = ReturnedTree { [sources] in $0.description(among: sources) }
+        // Shards that work in place may all write one file alike, such as an index.
+        let tree = ReturnedTree(
+            areEqual: { [self] in sources[$1.origin.job].job.spec.inPlace && areEqual($0, $1) },
+            describe: { [sources] in $0.description(among: sources) })
         for job in sources.indices {
             for shard in shards[job].keys.sorted() {
                 try add(shards[job][shard], from: .init(job: job, shard: shard), to: tree)
@@ -126,12 +129,16 @@ final class SourceListing {
         let known: Int = contents.count
         defer { contents.removeLast(contents.count - known) }
         let tree = ReturnedTree(
-            areEqual: { [self] in $0.kind == $1.kind && contents[$0.offset].digest == contents[$1.offset].digest },
+            areEqual: areEqual,
             describe: { [sources] in $0.description(among: sources) })
         for job in sources.indices { try add(shards[job][shard], from: .init(job: job, shard: shard), to: tree) }
         let items: [(path: String, item: ReturnedTree.Item)] = tree.contents(of: "")
         for (path, item) in items { try tree.requireUnique(item, at: path) }
         return files(items)
+    }
+
+    private func areEqual(_ one: ReturnedTree.Item, _ other: ReturnedTree.Item) -> Bool {
+        one.kind == other.kind && contents[one.offset].digest == contents[other.offset].digest
     }
 
     private func add(_ result: Result?, from origin: ReturnedTree.Origin, to tree: ReturnedTree) throws(CoterieError) {

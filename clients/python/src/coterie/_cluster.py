@@ -18,7 +18,8 @@ from ._errors import CoterieError, JobWarning
 from ._files import _here
 from ._files._archive import StrPath, Tree, project_tree
 from ._files._doubts import strictly
-from ._files._shard_files import pack_rows, pack_shards
+from ._files._place_records import PlaceRecord
+from ._files._shard_files import common_root, pack_rows, pack_shards
 from ._files._uploads import Uploads
 from ._files._windows import shipped_name
 from ._jobs import _chain
@@ -105,6 +106,18 @@ def _records(args: Iterable[object], shipped: Tree) -> Iterator[str]:
         yield "\0".join(words) + "\0"
 
 
+def _root(options: dict[str, Any]) -> str:
+    """Where the files of an in-place job belong. A stage without local inputs continues where an earlier in-place stage has its own."""
+    if (patterns := options["shard_files"]) is None:
+        source = next(iter(options["each"] or ()), options["from_job"])
+        return source and PlaceRecord(source).root or os.path.realpath(".")
+    if isinstance(patterns, Iterator):
+        options["shard_files"] = patterns = list(SHARDS.within(patterns, "shard_files"))
+    with warnings.catch_warnings():  # Packing the files gives the same ones.
+        warnings.simplefilter("ignore")
+        return common_root(patterns)
+
+
 @contextlib.contextmanager
 def _input(options: Mapping[str, Any], shipped: Tree, query: dict[str, str], uploads: Uploads) -> Iterator[Upload]:
     input, args, patterns = options["input"], options["args"], options["shard_files"]
@@ -174,6 +187,7 @@ class Cluster(Submitter, Maps):
         fields |= _here.fields(options["here"])
         with strictly(is_strict):
             tree = project_tree(options["workdir"], options["files"])
+            root = _root(options) if options["in_place"] else None
         uploads = Uploads()
         uploads.inherit(_chain.source_ids(options))
         uploads.add(tree.values())
@@ -184,6 +198,8 @@ class Cluster(Submitter, Maps):
             self._with_row_files(job, given, tree, uploads) if options["file_columns"] else contextlib.nullcontext(given) as upload,
         ):
             uploads.save(job.document)
+            if root:
+                PlaceRecord.create(job.document, root)
             try:
                 answer = send(job._transport, job_path(job.id), "input", upload, query)
             except CoterieError as error:

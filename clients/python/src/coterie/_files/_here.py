@@ -76,5 +76,5 @@ def _umask() -> int:
 
 
 def umask_field(request: Mapping[str, object]) -> dict[str, int]:
-    """The field `hereUmask`, if the job has `here` and this process has another umask than the nodes' default."""
-    return {"hereUmask": mask} if "here" in request and (mask := _umask()) != 0o022 else {}
+    """The field `hereUmask`, if the job has `here` or `inPlace`, and this process has another umask than the nodes' default."""
+    return {"hereUmask": mask} if ("here" in request or request.get("inPlace")) and (mask := _umask()) != 0o022 else {}

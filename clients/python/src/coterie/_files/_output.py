@@ -33,7 +33,7 @@ class OutputFolder:
         self._folders: dict[PurePosixPath, str] = {}
         self._clashes: dict[str, None] = {}
         self._places = Places(self._top)
-        self._replacer = Replacer(inputs or Uploads())
+        self._replacer = Replacer(inputs or Uploads(), spares_equal_files=True)
 
     @property
     def clash(self) -> CoterieError | None:

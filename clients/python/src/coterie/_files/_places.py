@@ -74,7 +74,8 @@ class Places:
         return self._places[name]
 
     def note(self, place: Path, owner: str) -> None:
-        if (status := _status(place)) and status.st_ino:
+        # The inode of a file with further hard links does not tell its spellings.
+        if (status := _status(place)) and status.st_ino and (status.st_nlink <= 1 or stat.S_ISDIR(status.st_mode)):
             self._by_inode[status.st_dev, status.st_ino] = _Installed(place, owner)
 
     def error(self) -> CoterieError | None:

@@ -7,6 +7,7 @@ import filecmp
 import itertools
 import os
 import secrets
+import stat
 from collections.abc import Iterator
 from pathlib import Path
 from typing import IO
@@ -40,6 +41,20 @@ def create(staged: Path, mode: int, target: Path) -> IO[bytes]:
     return open(descriptor, "wb")
 
 
+def set_access(path: Path, mode: int, like: os.stat_result | None = None) -> None:
+    """Gives a regular file a mode, and the group of `like`. Disks without modes refuse that."""
+    if is_windows() or not stat.S_ISREG((status := path.lstat()).st_mode):
+        return
+    if like and status.st_gid != like.st_gid:
+        try:
+            os.chown(path, -1, like.st_gid)
+        except OSError:
+            mode &= 0o707 | (like.st_mode & 0o7) << 3
+    if mode != status.st_mode & 0o777:
+        with contextlib.suppress(OSError):
+            path.chmod(mode)
+
+
 def _are_equal(old: Path, new: Path) -> bool:
     if new.is_symlink():
         return old.is_symlink() and old.readlink() == new.readlink()
@@ -47,14 +62,18 @@ def _are_equal(old: Path, new: Path) -> bool:
 
 
 class Replacer:
-    def __init__(self, inputs: Uploads) -> None:
-        self.inputs = inputs
+    def __init__(self, inputs: Uploads, *, spares_equal_files: bool = False) -> None:
+        """With `spares_equal_files`, a file that already has the content keeps its inode and time, so that make and backups see no change."""
+        self.inputs, self._spares_equal_files = inputs, spares_equal_files
         #: A sentence for each file that was saved beside an edited input.
         self.problems: list[str] = []
 
     def move(self, staged: Path, target: Path, owner: str) -> Path:
         """Returns where the content is now."""
         if not (change := self.inputs.change_of(target)):
+            if self._spares_equal_files and _are_equal(target, staged):
+                set_access(target, staged.lstat().st_mode & 0o777)
+                return target
             staged.replace(target)
             if target in self.inputs:
                 self.inputs.add([target])

@@ -79,6 +79,16 @@ def _files(patterns: Iterable[StrPath]) -> Iterator[tuple[str, Path]]:
         doubt(f"left out files such as {path}: {overshadowed[path]} is the name of a file, so it is not taken for a pattern (rename it)")
 
 
+def common_root(patterns: Iterable[StrPath]) -> str:
+    """The folder below which all these files have the paths that their shards see."""
+    folders = {path.parents[len(Path(place).parts) - 1] for place, path in _files(patterns)}
+    first, *others = sorted({os.path.realpath(folder) for folder in folders}) or [os.path.realpath(".")]
+    if others:
+        problem = f"files come back in place below one folder, but the inputs start in {first} and {others[0]}"
+        raise ValueError(f"{problem}: name them by relative paths from a common folder")
+    return first
+
+
 def _entries(place: str, path: Path, shipped: Tree) -> list[tuple[str, Source]]:
     """A file, or a folder and its contents."""
     entries: list[tuple[str, Source]] = [(place, path)]

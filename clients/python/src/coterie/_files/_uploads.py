@@ -47,7 +47,7 @@ def _lines(stamps: Mapping[str, _Stamp]) -> bytes:
     return b"".join(os.fsencode(f"{' '.join(map(str, stamp))} {path}\0") for path, stamp in stamps.items())
 
 
-def _record(id: str) -> Path:
+def record_path(id: str) -> Path:
     """Raises `RuntimeError` for a user without a home."""
     return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state", "coterie", "uploads", id)
 
@@ -77,7 +77,7 @@ class Uploads:
     def _read(cls, id: str, submitted: str | None) -> Uploads | None:
         with contextlib.suppress(OSError, RuntimeError, ValueError):
             uploads = cls()
-            uploads._file = _record(id)
+            uploads._file = record_path(id)
             # What follows the last zero byte is empty, or a line whose writer was interrupted.
             head, *lines, _ = os.fsdecode(uploads._file.read_bytes()).split("\0")
             version, stored, taken_at = head.split(" ")
@@ -112,7 +112,7 @@ class Uploads:
         if not self._stamps:
             return
         with contextlib.suppress(OSError, RuntimeError):
-            record = _record(status["id"])
+            record = record_path(status["id"])
             for folder in (record.parent.parent, record.parent):
                 folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             staged = record.with_name(f"{secrets.token_hex(8)}.new")

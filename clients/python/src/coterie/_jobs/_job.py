@@ -16,7 +16,9 @@ from .._connection._wait_limit import GRACE_SECONDS, GaveUp, WaitLimit
 from .._errors import CoterieError, JobFailed, JobWarning, log, shard_name
 from .._files._archive import StrPath, pack, project_tree
 from .._files._doubts import strictly
+from .._files._in_place import MERGE, InPlaceFolder
 from .._files._output import OutputFolder
+from .._files._place_records import PlaceRecord, job_tag
 from .._files._uploads import Uploads
 from .._job_logs import Checkpoint, LogChunk, PastAttempt, RunningShard
 from .._results import ShardResult, unpack
@@ -106,12 +108,20 @@ class Job(Retrier):
             self._acknowledge(status, transport)
         return files
 
-    def save_files(self, directory: StrPath) -> None:
+    def save_files(self, directory: StrPath | None = None) -> None:
         """Waits for the job, and writes what its shards and its merge have put into `$COTERIE_OUT` into a directory, as `--out` does.
 
         Raises `JobFailed` after writing the files of the finished shards if the job did not succeed, and a conflict after writing all
         other files if two shards wrote one name, or an input was edited after its upload. Other files stay, with a warning.
+
+        Without a directory, it applies the changes of a job with `in_place` to the folder of its inputs. After an interruption, a further
+        call applies the rest.
         """
+        status = self._status(self._transport.patient())
+        if "in-place" in status["options"]:
+            return self._save_in_place(directory, status)
+        if directory is None:
+            raise ValueError(f"job {self.id} was not submitted with in_place=True, so its files need a directory")
         folder, failure = OutputFolder(directory, self._inputs()), None
         try:
             for result in self._results():
@@ -134,6 +144,34 @@ class Job(Retrier):
             raise doubt
         if self._has_read_output:
             self._acknowledge(status)
+
+    def _save_in_place(self, directory: StrPath | None, status: dict[str, Any]) -> None:
+        record = None
+        if directory is None:
+            record = PlaceRecord(self.id)
+            if record.tag != job_tag(status):
+                raise ValueError(f"this machine has not submitted job {self.id} in place, so its files need a directory")
+            if not Path(directory := record.root).is_dir():
+                raise FileNotFoundError(f"the inputs of job {self.id} were in {directory}, which is gone: name another directory")
+        with record.locked() if record else contextlib.nullcontext():
+            folder = InPlaceFolder(directory, job_tag(status), record, self._inputs())
+            try:
+                for result in self._results():
+                    folder.apply(result._archive, result.shard)
+                if status["merge"] is not None:
+                    folder.apply(self._transport.patient().download(f"{self._path}/shards/merge/files")[0], MERGE)
+            except JobFailed as error:
+                raise error from folder.clash
+            finally:
+                if folder.notice:
+                    warnings.warn(f"job {self.id}: {folder.notice}", JobWarning, stacklevel=3)
+            if record:
+                record.note("ended")
+        self._has_read_shards = self._has_read_merge_files = not folder.clash
+        if folder.clash:
+            raise folder.clash
+        if self._has_read_output:
+            self._acknowledge(self._status(self._transport.patient()))
 
     def _missing_files_error(self) -> CoterieError | None:
         """For a job without returned files: the node refuses their archive if the job is strict, and has discarded files."""

@@ -1,0 +1,128 @@
+// Lets `coterie scatter --in-place` continue where the same command was interrupted. Its inputs are then partly changed, so
+// starting over would apply the leaf twice to some of them.
+import API
+import Client
+import CommandKit
+import EventLoop
+import JobFiles
+import Model
+import ScatterClient
+import ScatterCore
+import ScatterJobs
+import Transport
+
+final class InPlaceCommand {
+    /// The inputs to leave out, because an interrupted run has processed or written them. Nil if there was no such run.
+    private(set) var finished: Set<[UInt8]>?
+    /// Why a file of the interrupted run has not got its place.
+    private(set) var clash: CoterieError?
+
+    private let spec: ScatterGatherSpec
+    private let display: JobDisplay
+    private let command: CommandRecord
+    /// If so, the command may have other input than the last time.
+    private let readsStandardInput: Bool
+    private var earlier: PlaceRecord?
+
+    init(
+        _ spec: ScatterGatherSpec, _ source: SourceFlags, _ output: ResultFlags, _ client: ClusterClient,
+        _ loop: EventLoop
+    ) throws(CoterieError) {
+        self.spec = spec
+        display = try JobDisplay(output, client: client, loop: loop)
+        let readsInput: Bool = !spec.takesInputFromJob && !spec.shardsAreFiles && Sharder.readsInput(spec.sharder)
+        readsStandardInput = readsInput && source.input ?? "-" == "-" || source.rows == "-"
+        command = try CommandRecord(of: [absolutePath(".")] + Invocation.options.rest, in: UploadedFiles.folder)
+    }
+
+    /// Whether each shard is a local file or folder, and needs no other one's result.
+    private var canLeaveOutInputs: Bool {
+        spec.shardsAreFiles && !spec.shardsAreRows && !spec.takesInputFromJob && spec.grid.isEmpty && spec.merge == nil
+    }
+
+    /// Delivers the rest of the command's last job, if that was interrupted. Returns whether a new job must follow.
+    func finishInterruptedRun() async throws -> Bool {
+        guard let record = try readRecord(), !record.hasEnded else { return true }
+        try readRecord()?.lock()
+        let handle: JobHandle? = try await openJob()
+        defer { handle?.close() }
+        if let handle, !handle.job.state.isTerminal, !handle.job.isSubmitted {
+            _ = try await display.client.schedule(.cancelGather(id: handle.id))
+            try await handle.refresh()
+        }
+        if record.begun.isEmpty, command.done.isEmpty, handle?.job.state ?? .cancelled == .cancelled { return true }
+        if let handle {
+            writeError("coterie: scatter: finishing gather \(handle.id) of the same command, which was interrupted")
+            try await deliver(handle)
+        } else {
+            writeWarning(
+                "gather \(command.id) of the same command was interrupted after it had changed files, and is gone")
+        }
+        guard canLeaveOutInputs else { return try conclude(handle) }
+        earlier = try readRecord()
+        try earlier?.lock()
+        let delivery = try InPlaceDelivery(
+            root: record.root, job: record.tag, record: earlier, state: UploadedFiles.folder)
+        finished = command.finishedPaths(shards: earlier?.begun ?? [], written: delivery.writtenPaths)
+        return true
+    }
+
+    /// Ends a command whose interrupted run has left no input.
+    func endWithoutJob() throws(CoterieError) {
+        writeError("coterie: scatter: that run has covered all inputs, so nothing runs again")
+        try earlier?.end()
+        if let clash { throw clash }
+    }
+
+    /// Call this before any file of the new job is delivered.
+    func begin(job id: String, tag: String, inputs: [ShardFile]) throws(CoterieError) {
+        if finished != nil { writeError("coterie: scatter: running only the inputs that are left: \(inputs.count)") }
+        try command.replace(id: id, tag: tag, inputs: inputs, done: finished ?? [])
+        earlier = nil
+    }
+
+    private func readRecord() throws(CoterieError) -> PlaceRecord? {
+        command.id.isEmpty ? nil : try PlaceRecord(of: command.id, tag: command.tag, in: UploadedFiles.folder)
+    }
+
+    private func openJob() async throws(CoterieError) -> JobHandle? {
+        do {
+            let handle: JobHandle = try await ClusterAPI(display.client, display.loop).storedJob(command.id)
+            if handle.job.placeTag == command.tag { return handle }
+            handle.close()
+        } catch {
+            guard error.code == .notFound else { throw error }
+        }
+        return nil
+    }
+
+    private func deliver(_ handle: JobHandle) async throws {
+        var shown: JobDisplay = display
+        shown.cancelsOnSignal = true
+        shown.resumes = handle.job.hasReleasedResults
+        shown.isFollowedByJob = canLeaveOutInputs
+        let follower: JobFollower = JobFollower(shown)
+        do { try await follower.show(handle) } catch {
+            // The new job runs the shards that have failed or were cancelled.
+            guard follower.hasDelivered, canLeaveOutInputs || handle.job.state == .cancelled else { throw error }
+            clash = follower.clash
+        }
+    }
+
+    /// For a job that must run with all its shards, or not at all.
+    private func conclude(_ handle: JobHandle?) throws(CoterieError) -> Bool {
+        guard let handle else { return true }
+        guard handle.job.state != .cancelled else {
+            let rest: String = handle.job.isSubmitted ? "run the rest with: coterie gather retry \(handle.id); " : ""
+            throw CoterieError(
+                .conflict, "gather \(handle.id) was cancelled after it had changed files, which would change again",
+                hint: rest + "to run all shards again, first: coterie gather delete \(handle.id)")
+        }
+        guard !readsStandardInput else {
+            throw CoterieError(
+                .conflict, "gather \(handle.id) is finished, and standard input has not been read",
+                hint: "if that has other work, run the command again")
+        }
+        return false
+    }
+}

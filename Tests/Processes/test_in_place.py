@@ -1,0 +1,285 @@
+"""`--in-place` leaves a folder as the local loop would, and loses no file when that folder or the client is disturbed."""
+
+import gzip
+import os
+import random
+import shutil
+import signal
+import subprocess
+import sys
+import time
+
+import pytest
+from cluster import REPOSITORY, TIMEOUT, until
+
+CLIENTS = ("command", "python")
+NAMES = ("plain", "a b/with space", "a b/deep/it's \"q\"", "-dash", "new\nline", "$x;&", "é", "e\u0301", "other/plain")
+MODES = (0o644, 0o600, 0o664, 0o755, 0o640)
+DOUBLE = 'sed -i s/x/xx/ "$1"'
+
+
+def tree(top):
+    """The kind, mode and content of everything below a folder."""
+    def content(path):
+        return os.readlink(path) if path.is_symlink() else path.read_bytes() if path.is_file() else None
+
+    return {str(path.relative_to(top)): (oct(path.lstat().st_mode), content(path)) for path in top.rglob("*")}
+
+
+class Folder:
+    def __init__(self, cluster):
+        self.client, self.node, self.home = cluster.client(), cluster.nodes[0], cluster.directory
+        self.client.environment |= {"PYTHONPATH": str(REPOSITORY / "clients/python/src"), "COTERIE_KEY_FILE": str(cluster.key)}
+        self.count = 0
+
+    def begin(self, files):
+        self.count += 1
+        self.client.directory = self.top = self.home / f"project{self.count}"
+        for name, content in files.items():
+            (self.top / name).parent.mkdir(parents=True, exist_ok=True)
+            (self.top / name).write_bytes(content if isinstance(content, bytes) else content.encode())
+        return self
+
+    @property
+    def texts(self):
+        return {name: content.decode() for name, (_, content) in tree(self.top).items() if content is not None and ".coterie-rep" not in name}
+
+    @property
+    def kept(self):
+        return {"/".join(path.parts[len(self.top.parts) + 2:]): path.read_text() for path in self.top.glob(".coterie-replaced/*/**/*") if path.is_file()}
+
+    def scatter(self, pattern, leaf, *options, code=0):
+        done = self.client.attempt("scatter", "--in-place", "--files", pattern, "--leaf", leaf, *options)
+        assert done.returncode == code, done.stderr
+        return done
+
+    def python(self, code, *words):
+        start = f"import coterie, sys; cluster = coterie.connect('http://127.0.0.1:{self.node.http_port}')\n"
+        return subprocess.run([sys.executable, "-c", start + code, *words], env=self.client.environment, cwd=self.client.directory,
+                              capture_output=True, text=True, timeout=TIMEOUT, check=False)
+
+    def submit(self, how, pattern, leaf):
+        if how == "command":
+            return self.scatter(pattern, leaf, "--detach").stdout.strip()
+        done = self.python("print(cluster.submit(sys.argv[2], shard_files=[sys.argv[1]], in_place=True).id)", pattern, leaf)
+        assert done.returncode == 0, done.stderr
+        return done.stdout.strip()
+
+    def deliver(self, how, job, *out, fails=False):
+        if how == "command":
+            done = self.client.attempt("gather", "result", job, *(f"--out={path}" for path in out))
+        else:
+            done = self.python("cluster.job(sys.argv[1]).save_files(*sys.argv[2:])", job, *out)
+        assert (done.returncode != 0) == fails, done.stderr
+        return done.stderr
+
+    def run(self, how, pattern, leaf, fails=False):
+        return self.deliver(how, self.submit(how, pattern, leaf), fails=fails)
+
+
+@pytest.fixture
+def folder(new_cluster):
+    with new_cluster(1, http=True) as cluster:
+        yield Folder(cluster)
+
+
+def made_by(program, *words):
+    if not shutil.which(program):
+        pytest.skip(f"{program} is not installed")
+    return subprocess.run([program, *words], capture_output=True, check=True, timeout=TIMEOUT).stdout
+
+
+def compare_with_loop(folder, suffix, content, leaf, how="command", mask=0o022):
+    names = [name + suffix for name in NAMES]
+    folder.begin({**dict.fromkeys(names, content), "a b/unrelated": "stays"})
+    for number, name in enumerate(names):
+        (folder.top / name).chmod(MODES[number % len(MODES)])
+    local = shutil.copytree(folder.top, folder.top.with_name(folder.top.name + "-local"))
+    before, old_mask = tree(local), os.umask(mask)
+    try:
+        for name in names:
+            subprocess.run(["bash", "-c", leaf, "bash", "./" * name.startswith("-") + name], cwd=local, check=True, timeout=TIMEOUT)
+        said = folder.scatter(f"**/*{suffix}", leaf).stderr if how == "command" else folder.run(how, f"**/*{suffix}", leaf)
+    finally:
+        os.umask(old_mask)
+    assert (tree(folder.top), said) == (tree(local), "")
+    assert tree(local) != before
+
+
+def test_the_tree_equals_that_of_the_local_loop(folder):
+    mixed = 'mkdir -p "$1.d/empty"; cp "$1" "$1.d/copy"; ln -s copy "$1.d/link"; echo new > "$1.new"; chmod u+x,o-r "$1"'
+    for how, mask in zip(CLIENTS, (0o002, 0o077), strict=True):
+        for leaf in ('gzip "$1"', DOUBLE, mixed):
+            compare_with_loop(folder, ".txt", "x\n", leaf, how, mask)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("program", ["convert", "ffmpeg", "cc"])
+def test_so_it_does_with_real_programs(folder, program):
+    if program == "convert":
+        compare_with_loop(folder, ".jpg", made_by(program, "rose:", "jpg:-"), 'convert "$1" -strip "${1%.*}.png"')
+    elif program == "ffmpeg":
+        sound = made_by(program, "-f", "lavfi", "-i", "sine=d=0.1", "-f", "wav", "-")
+        compare_with_loop(folder, ".wav", sound, 'ffmpeg -nostdin -v error -i "$1" "${1%.*}.flac"')
+    else:
+        made_by(program, "--version")
+        compare_with_loop(folder, ".c", "int one(void) { return 1; }\n", 'cc -c "$1" -o "${1%.c}.o"')
+
+
+def test_only_unchanged_inputs_with_delivered_results_are_deleted(folder):
+    for submitter, reader in zip(CLIENTS, reversed(CLIENTS), strict=True):
+        folder.begin({f"in/{name}": name for name in ("moved", "edited", "removed", "failed", "blocked", "open")} | {"in/blocked.z/x": "x"})
+        leaf = 'case $1 in */removed) rm "$1";; */failed) mv "$1" "$1.z"; exit 65;; *) mv "$1" "$1.z";; esac'
+        job = folder.submit(submitter, str(folder.top / "i[n]/*[dn]"), leaf)
+        (folder.top / "in/edited").write_text("EDITED")
+        before, folder.client.directory = folder.texts, folder.home
+        folder.deliver(reader, job, str(folder.top) + "-out", fails=True)
+        assert folder.texts == before
+        assert sorted(os.listdir(f"{folder.top}-out/in")) == ["blocked.z", "edited.z", "moved.z", "open.z"]
+        with open(folder.top / "in/open", "a") as writer:
+            said = folder.deliver(reader, job, fails=True)
+            writer.write(" and more")
+        assert "is in the way" in said and ".coterie-replaced" in said
+        assert folder.kept == {"in/open": "open and more"}
+        del before["in/moved"], before["in/open"]
+        assert folder.texts == before | {"in/moved.z": "moved", "in/edited.z": "edited", "in/open.z": "open"}
+
+
+def test_unseen_content_is_kept_and_nothing_is_written_twice(folder):
+    for how in CLIENTS:
+        folder.begin({"a.in": "a", "b.in": "b", "a.in.out": "the user's"})
+        assert ".coterie-replaced" in folder.run(how, "*.in", 'cp "$1" "$1.out"')
+        before = (folder.top / "b.in.out").stat()
+        (folder.top / "a.in").write_text("A")
+        job = folder.submit(how, "*.in", 'cp "$1" "$1.out"')
+        assert folder.deliver(how, job) == ""
+        assert (folder.texts["a.in.out"], folder.kept) == ("A", {"a.in.out": "the user's"})
+        assert (folder.top / "b.in.out").stat().st_ctime_ns == before.st_ctime_ns
+        (folder.top / "a.in.out").write_text("corrected")
+        for reader in CLIENTS:
+            folder.deliver(reader, job)
+        assert folder.texts["a.in.out"] == "corrected"
+
+
+def test_clashes_and_edits_lose_nothing(folder):
+    for how in CLIENTS:
+        folder.begin({"a": "x", "b": "x"})
+        job = folder.submit(how, "?", f'{DOUBLE}; printf same > same; printf "$1" > last')
+        (folder.top / "a").write_text("y")
+        for _ in range(2):
+            said = folder.deliver(how, job, fails=True)
+            assert folder.texts == {"a": "y", "a.~shard-0~": "xx", "b": "xx", "same": "same", "last": "a", "last.~shard-1~": "b"}
+        assert "was edited after its upload" in said
+
+
+def test_linked_folders(folder):
+    for how in CLIENTS:
+        folder.begin({"../disk" + how + "/a": "x", "real/b": "x"})
+        (folder.top / "photos").symlink_to("../disk" + how)
+        (folder.top / "alias").symlink_to("real")
+        folder.run(how, "photos/*", 'mv "$1" "$1.z"')
+        assert os.listdir(folder.top / "photos") == ["a.z"]
+        assert "would go with them" in folder.run(how, "real/*", 'mkdir alias; mv "$1" alias', fails=True)
+        assert os.listdir(folder.top / "real") == ["b"]
+
+
+def test_setups_caches_shipped_files_folders_and_later_stages(folder):
+    folder.begin({"in/one/a": "a", "in/two/sub/b": "b", "tool": "tool", "notes": "notes"})
+    leaf = ('mkdir __pycache__ .cache; touch __pycache__/x .cache/x; rm tool; printf +1 >> notes; '
+            'find "$1" -type f -exec cat {} + > "results/${1#in/}"; rm -r "$1"')
+    options = ("--file=tool", "--file=notes", "--setup", "mkdir results unused; touch made", "--cache", "--parallel=1", "--detach")
+    first, second = (folder.scatter("in/*/", leaf, *options).stdout.strip() for _ in range(2))
+    assert folder.client.run("scatter", "--from", first, "--files", "**", "--leaf", 'cat "$1"') == "notes+1ab"
+    third = folder.scatter("in/*/", leaf, *options).stdout.strip()
+    assert "reused 2 of 2" in folder.deliver("command", third)
+    expected = {"tool": "tool", "notes": "notes+1", "results/one": "a", "results/two": "b"}
+    assert (folder.texts, sorted(os.listdir(folder.top)), os.listdir(folder.top / "in")) == (expected, ["in", "notes", "results", "tool"], [])
+    folder.client.run("scatter", "--in-place", "--from", second, "--files", "results/*", "--leaf", 'mv "$1" "$1.z"')
+    assert sorted(os.listdir(folder.top / "results")) == ["one.z", "two.z"]
+    # Without the option the same shards have other keys.
+    done = folder.client.attempt("scatter", "--cache", "--files", "tool", "--leaf", "cat")
+    assert "--in-place" in folder.scatter("tool", "cat", "--cache").stderr, done.stderr
+
+
+def test_out_has_the_folders_of_the_argument_and_spares_equal_files(folder):
+    folder.begin({"a/b/x": "x", "c/y": "y"})
+    job = folder.client.run("scatter", "--detach", "--files", "**/?", "--leaf", '[ "$1" = c/y ] || cp "$1" "$COTERIE_OUT/$1"').strip()
+    folder.deliver("command", job, "../out")
+    before = (folder.home / "out/a/b/x").stat()
+    for how in CLIENTS:
+        folder.deliver(how, job, "../out")
+        assert (folder.home / "out/a/b/x").stat().st_ctime_ns == before.st_ctime_ns
+    assert os.listdir(folder.home / "out") == ["a"]
+
+
+@pytest.mark.parametrize("ending", [signal.SIGKILL, signal.SIGINT])
+def test_the_same_command_continues(folder, ending):
+    folder.begin(dict.fromkeys("abc", "x"))
+    words = ("?*", f'[ "$1" = a ] || sleep 0.7; {DOUBLE}; cp "$1" "$1.copy"', "--parallel=1")
+    process = folder.client.start("../first", "scatter", "--in-place", "--files", words[0], "--leaf", *words[1:])
+    until("the first file is delivered", (folder.top / "a.copy").exists)
+    process.send_signal(ending)
+    process.wait(TIMEOUT)
+    assert "which was interrupted" in folder.scatter(*words).stderr
+    assert folder.texts == {name + suffix: "xx" for name in "abc" for suffix in ("", ".copy")}
+
+
+def disturb(folder, kills, seed):
+    """Kills the client while it changes the folder, and appends to inputs meanwhile. Each round ends with an undisturbed run."""
+    rng, padding = random.Random(seed), "-" * 20_000
+    while kills > 0:
+        names = [f"d{number % 4}/{number}.{'sed' if number % 2 else 'zip'}" for number in range(60)]
+        originals = {name: f"x {name} {padding}\n" for name in names}
+        folder.begin(originals)
+        words = ("scatter", "--in-place", "--files", "d?/*", "--leaf", f'case $1 in *.sed) {DOUBLE};; *) gzip "$1";; esac')
+        job = None
+        edits = []
+
+        def listing():
+            return {entry.path: entry.inode() for number in range(4) for entry in os.scandir(folder.top / f"d{number}")}
+
+        def check(is_finished):
+            files = {name: content for name, (_, content) in tree(folder.top).items() if content is not None}
+            for name, text in originals.items():
+                edited, versions = any(name == other for other, _ in edits), (text.encode(), b"x" + text.encode())
+                content = files.get(name, b"").partition(b"edit ")[0]
+                if name + ".gz" in files:
+                    assert gzip.decompress(files[name + ".gz"]) == text.encode(), name
+                if name.endswith(".sed"):
+                    assert content in versions[is_finished and not edited:], name
+                else:
+                    assert name + ".gz" in files or not is_finished and content == versions[0], name
+                    assert content in (b"", versions[0]) and (not is_finished or edited or name not in files), name
+            everything = b"".join(content for name, content in files.items() if not is_finished or "/.coterie-" not in name)
+            assert [edit for edit in edits if edit[1].encode() not in everything] == []
+            assert not is_finished or [name for name in tree(folder.top) if ".coterie-" in name.replace(".coterie-replaced", "")] == []
+
+        while True:
+            before, process = listing(), folder.client.start("../killed", *words)
+            while process.poll() is None and listing() == before:
+                time.sleep(0.0002)
+            job = job or max(folder.home.glob(".local/state/coterie/uploads/*+place"), key=os.path.getmtime)
+            deadline = time.monotonic() + rng.random() * 0.004
+            if rng.random() < 0.5:
+                edits.append((rng.choice(names), f"edit {len(edits)}.\n"))
+                with open(folder.top / edits[-1][0], "a") as file:
+                    file.write(edits[-1][1])
+            time.sleep(max(0, deadline - time.monotonic()))
+            if kills > 0:
+                process.kill()
+            code = process.wait(TIMEOUT)
+            has_ended = code != -signal.SIGKILL or b"\0ended\n" in job.read_bytes()
+            check(has_ended)
+            if has_ended:
+                assert code in (0, 1, -signal.SIGKILL), (folder.home / "killed.log").read_text()
+                break
+            kills -= 1
+
+
+def test_some_kills_and_edits_lose_no_file(folder):
+    disturb(folder, 10, seed=1)
+
+
+@pytest.mark.long
+def test_200_kills_and_edits_lose_no_file(folder):
+    disturb(folder, 200, seed=2)
