@@ -143,10 +143,12 @@ let jobs = inFolder(
                 "Model", "Wire", "Security", "EventLoop", "Transport", "Content", "Scheduling", "ScatterJobs",
                 "Protocol", "NodeCore", "Client", "Replicas", "Pods", "ScatterClient", "ScatterCore", "JobFiles",
             ]),
+        .target(name: "CObserver"),
         .target(
             name: "ScatterGather",
             dependencies: [
-                "Model", "Wire", "Security", "EventLoop", "Transport", "Scheduling", "ScatterJobs", "Protocol",
+                "CObserver", "Model", "Wire", "Security", "EventLoop", "Transport", "Scheduling", "ScatterJobs",
+                "Protocol",
                 "Client", "PatternKit", "ScatterClient", "ScatterCore", "JobFiles",
             ]),
     ])

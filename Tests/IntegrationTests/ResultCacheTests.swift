@@ -71,17 +71,12 @@ extension Integration {
         @Test func whatNoKeyCoversIsReported() async throws {
             try await expect(
                 #"""
-                said() { coterie scatter --cache "$@" 2>&1 | grep -o -e 'ship your data with [^)]*' -e 'names COTERIE_[A-Z]*' || echo nothing; }
-                printf '%s\n' a /dev/null /data/a /data/b | said --args --leaf true
-                printf 'n,f\n1,/data/a\n2,/data/b\n' | said --rows - --leaf true
+                said() { coterie scatter --cache "$@" 2>&1 | grep -o -e 'names COTERIE_[A-Z]*' || echo nothing; }
                 echo 'echo "seed $COTERIE_SHARD"' > script
                 said --grid n=1 --file script --leaf 'sh script'
                 said --index 1 --file script --leaf 'sh script'
                 """#,
-                [
-                    "ship your data with --files", "ship your data with --file-column f", "names COTERIE_SHARD",
-                    "nothing",
-                ])
+                ["names COTERIE_SHARD", "nothing"])
         }
 
         @Test func largeResultsStayWhileThereIsRoom() async throws {

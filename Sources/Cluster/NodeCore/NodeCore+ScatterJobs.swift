@@ -33,6 +33,8 @@ public struct ContentView: Sendable {
     public var configured: [NodeID]
     /// The number of nodes that have not returned since a restore or recovery.
     public var awaitedNodes: Int
+    /// Whether a job is a guest's, which a node that runs as a person shows only some of its folders.
+    public var isGuests: @Sendable (ScatterJob) -> Bool = { _ in true }
 
     public var storeView: StoreView {
         var view = StoreView()
@@ -97,7 +99,8 @@ extension NodeCore {
             },
             members: roster.fullMemberCount, isCurrent: isCurrent,
             configured: configured.filter { !state.scheduling.has(.worker, $0) },
-            awaitedNodes: state.scheduling.volumeClaims.awaited?.count ?? 0)
+            awaitedNodes: state.scheduling.volumeClaims.awaited?.count ?? 0,
+            isGuests: { [state] in state.isGuests(job: $0) })
     }
 
     /// The number of shards that this node runs at a time, in total for all jobs that share its cores.

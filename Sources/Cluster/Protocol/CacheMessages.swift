@@ -53,6 +53,22 @@ public struct CacheRequest: TaggedRecord, Sendable {
     }
 }
 
+/// Why the result or checkpoint of an equal shard is not used.
+public struct CacheChange: TaggedRecord, Sendable {
+    public var shard: Int
+    /// Such as "/usr/bin/tool has changed on node a".
+    public var text: String
+
+    public init(shard: Int, text: String) { (self.shard, self.text) = (shard, text) }
+
+    public static var absent: CacheChange { CacheChange(shard: 0, text: "") }
+
+    public mutating func fields(_ field: inout FieldCoder) {
+        field(1, &shard)
+        field(2, &text)
+    }
+}
+
 public struct CacheAnswer: TaggedRecord, Sendable {
     /// The number of the request's shards that this answer covers.
     public var count: Int = 0
@@ -68,6 +84,9 @@ public struct CacheAnswer: TaggedRecord, Sendable {
     /// ``count`` shards.
     public var context: ContentDigest = .absent
     public var earlier: [CacheRequest.Shard] = []
+    public var changes: [CacheChange] = []
+    /// For shards without a result. The job has their files already, so the root only needs to commit them.
+    public var adopted: [AdoptedCheckpoint] = []
 
     public init() {}
     public static var absent: CacheAnswer { CacheAnswer() }
@@ -80,5 +99,7 @@ public struct CacheAnswer: TaggedRecord, Sendable {
         field(5, &difference)
         field(6, &context)
         field(7, &earlier)
+        field(50, &changes)
+        field(51, &adopted)
     }
 }

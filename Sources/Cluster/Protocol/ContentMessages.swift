@@ -108,6 +108,8 @@ public struct ContentRequest: TaggedRecord, Sendable {
         /// Between nodes: succeeds if the node has an intact copy of `blob` that it is not about
         /// to remove.
         case confirm
+        /// Between nodes: answers with the states of the host's files that `bytes` lists.
+        case hostFiles
 
         public static var absent: Kind { .put }
     }

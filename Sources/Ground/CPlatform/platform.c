@@ -2,6 +2,7 @@
 // coterie_platform.h documents each function.
 #define _GNU_SOURCE
 #include "coterie_platform.h"
+#include "child_hook.h"
 #include "descriptors.h"
 
 #include <errno.h>
@@ -128,6 +129,8 @@ void coterie_ignore_broken_pipes(void) {
     sigaction(SIGPIPE, &action, NULL);
 }
 
+_Thread_local int (*coterie_child_hook)(void);
+
 // Prepares the child between vfork and exec. The child shares the parent's memory here, so this function may only make
 // system calls: no allocation, no locks.
 static int spawn_child(const struct coterie_spawn *options, int *moved, pid_t parent) {
@@ -145,6 +148,8 @@ static int spawn_child(const struct coterie_spawn *options, int *moved, pid_t pa
         (void)!write(score, "1000", 4);
         close(score);
     }
+    int refusal = coterie_child_hook ? coterie_child_hook() : 0;
+    if (refusal != 0) return refusal;
     // First move all descriptors above the target numbers 0, 1, 2, …, and then assign those numbers. Otherwise an
     // assignment could overwrite a descriptor that is still needed. dup2 clears the close-on-exec flag.
     for (int i = 0; i < options->descriptor_count; i++) {

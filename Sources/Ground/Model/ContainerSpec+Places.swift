@@ -6,6 +6,8 @@ extension ContainerSpec {
     /// The environment variable that tells a leaf which directory is private to its container: the temporary directory,
     /// or `/` if the container has its own image. Mounts below that directory are not private.
     public static let ownDirectoryVariable: String = "COTERIE_OWN_DIRECTORY"
+    /// Set in a leaf whose commands use the host's own files, and not those of an image.
+    public static let hostFilesVariable: String = "COTERIE_HOST_FILES"
     /// How the name of the directory begins in which the leaf of a strict job keeps its own files.
     public static let notesPrefix: String = ".coterie-notes-"
     /// The environment variable that has the container's directory on the host, in the root and the leaves of a plain job.

@@ -74,7 +74,6 @@ package struct SampleSheet: Sendable {
             guard rowCount < limit else { throw SampleSheet.tooLarge(name) }
             try check(row, against: header)
             findSwallowedRows(in: row, columns: header.cells.count)
-            if spec.cache { findHostPath(in: row, spec) }
             if hasFileColumns { _ = try shard(of: row) }
             rowCount += 1
         }
@@ -242,15 +241,6 @@ package struct SampleSheet: Sendable {
                 "swallowed", line: row.line,
                 "a quote joins \(counts.count) lines that look like rows into one shard "
                     + "(if the quote is text, put its cell in quotes and write it twice)")
-        }
-    }
-
-    private mutating func findHostPath(in row: DelimitedText.Row, _ spec: ScatterGatherSpec) {
-        for (index, (variable, cell)) in zip(variables, row.cells).enumerated()
-        where cell.hasPrefix("/") && !variable.isEmpty && !fileColumns.contains(index) && !reported.contains("path") {
-            let warning: String? = spec.cacheWarning(
-                about: cell, in: "the column \(variable)", remedy: "--file-column \(variable)")
-            if let warning { warnOnce("path", line: row.line, warning, isDoubt: false) }
         }
     }
 

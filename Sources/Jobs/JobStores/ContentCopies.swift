@@ -24,6 +24,7 @@ final class ContentCopies {
 
     let node: NodeID
     let disk: ContentDisk
+    let hostFiles: HostFileChecker
     let name: String
     let peers: ReplicaPeers
     /// Separate streams for writes that the receiver forwards to other nodes. On shared streams, such writes could
@@ -45,6 +46,7 @@ final class ContentCopies {
         self.node = node
         self.name = name
         self.disk = disk
+        hostFiles = HostFileChecker(loop: loop)
         self.view = view
         func streams() -> ReplicaPeers {
             ReplicaPeers(
@@ -157,6 +159,7 @@ final class ContentCopies {
         case .slices: return try await answer(slicesIn: request)
         case .outline: if let answer = try await outlineLocally(request) { return answer }
         case .room: return disk.room.encoded
+        case .hostFiles: return try await hostFiles.answer(request.bytes, on: name)
         case .confirm: if await disk.confirm(request.blob.digest, key: request.key) { return [] }
         case .lookUp, .record: break
         }

@@ -17,6 +17,8 @@ package final class ContentHost {
         /// The agent's own socket, through which the ``ContentController`` sends commands.
         var socket: String
         var log: @Sendable (String) -> Void
+        /// Nil unless the node runs as a person, and has a sandbox.
+        package var guestFolders: GuestFolders?
 
         package init(
             node: NodeID, name: String, directory: String, budget: Int? = nil, socket: String,
@@ -88,6 +90,7 @@ private final class JobDataStore: ReplicaStore {
             origin: "this node", timeout: .seconds(10))
         self.loop = loop
         copies = ContentCopies(loop: loop, node: settings.node, name: settings.name, disk: disk, view: view, key: key)
+        copies.hostFiles.guestFolders = settings.guestFolders
         cache = ResultCache(copies)
         controller = ContentController(loop: loop, copies: copies, cache: cache, client: client, log: settings.log)
     }

@@ -107,7 +107,7 @@ final class ContentSession: StoreSession {
             return Payload(try await cache.answer(lookup, for: record).encoded)
         case .record, .outline: throw CoterieError(.badInput, "the request names no source")
         case .makeRoom, .room, .confirm: throw CoterieError(.notAllowed, "only nodes ask each other to make room")
-        case .link: throw CoterieError(.notAllowed, "only nodes ask each other for reused results")
+        case .link, .hostFiles: throw CoterieError(.notAllowed, "only nodes ask each other for reused results")
         }
     }
 

@@ -17,8 +17,11 @@ final class ResultCache {
         /// holds the remainder of a large body.
         let first: Blob?
         let rest: [Blob]
+        let place: CacheIndex.Place
+        /// Nil if the result does not depend on the host's files.
+        let claim: HostFileJudge.Claim?
 
-        var blobs: [Blob] { (first.map { [$0] } ?? []) + rest }
+        var blobs: [Blob] { (first.map { [$0] } ?? []) + rest + (claim?.lists ?? []) }
     }
 
     /// The limits of one answer: how many blobs it names, and how many bytes are read or copied for it. A single result
@@ -48,6 +51,8 @@ final class ResultCache {
     /// The last blob of keys that a root has taken keys from. It asks again each time more of its input has arrived.
     private var lastKeys: (digest: ContentDigest, keys: [(shard: Int, key: CacheKey)])?
     private var askedAt: MonotonicTime?
+    /// Those of the jobs that have asked last.
+    private var judges: [HostFileJudge] = []
 
     init(_ copies: ContentCopies) { self.copies = copies }
 
@@ -57,6 +62,7 @@ final class ResultCache {
         heads = [:]
         headCount = 0
         lastKeys = nil
+        judges = []
         indexes = indexes.filter { $0.value.bytes <= ResultCache.keptIndexBytes }
     }
 
@@ -82,21 +88,23 @@ final class ResultCache {
         }
         let refers: Bool = job.inputEnded || job.referred.bytes < copies.disk.budget / ResultCache.streamParts
         var peers: [ScatterJob] = []
-        func search(_ holders: [CachedJob]) async -> (hits: [Hit], count: Int) {
+        func search(_ holders: [CachedJob]) async throws(CoterieError) -> (hits: [Hit], count: Int) {
             peers = jobs.cachePeers(of: job, context: request.context, among: holders)
             let places: [[CacheIndex.Place]] = indexes[job.owner, default: CacheIndex()].places(of: keys, among: peers)
-            return await find(request.shards, at: places, among: peers, refers: refers)
+            let found = try await find(request.shards, at: places, among: peers, refers: refers, for: job)
+            answer.changes = found.changes
+            return (found.hits, found.count)
         }
         // Index only the newest job at first, and try only the newest holders, because a rerun usually needs no others.
         let recent: [CachedJob] = await index(of: job.owner, reading: candidates.suffix(1), in: jobs)
             .holders(of: keys, among: candidates).suffix(ResultCache.recentHolders)
-        var found: (hits: [Hit], count: Int) = await search(recent)
+        var found: (hits: [Hit], count: Int) = try await search(recent)
         if found.hits.count < found.count {
             let hit: Set<Int> = Set(found.hits.map(\.reference.head.shard))
             let older: [CachedJob] = await index(of: job.owner, reading: candidates, in: jobs)
                 .holders(of: request.shards.filter { !hit.contains($0.number) }.map(\.key), among: candidates)
             let all: Set<UInt64> = Set((recent + older).map(\.key))
-            if !older.isEmpty { found = await search(candidates.filter { all.contains($0.key) }) }
+            if !older.isEmpty { found = try await search(candidates.filter { all.contains($0.key) }) }
         }
         answer.count = found.count
         if refers {
@@ -104,7 +112,14 @@ final class ResultCache {
         } else {
             answer.batches = try await copy(found.hits, to: job)
         }
-        if request.wantsDifference, answer.batches.isEmpty {
+        if job.spec.checkpoint != nil, job.rules == .checked {
+            let hit: Set<Int> = Set(found.hits.map(\.reference.head.shard))
+            let missed: [CacheRequest.Shard] = request.shards.prefix(found.count).filter { !hit.contains($0.number) }
+            let offers: [CheckpointOffer?] = indexes[job.owner]?.checkpoints(of: missed.map(\.key), among: peers) ?? []
+            try await CheckpointAdoption(job: job, copies: copies, judge: judge(for: job)).adopt(
+                zip(missed, offers).compactMap { shard, offer in offer.map { (shard.number, $0) } }, into: &answer)
+        }
+        if request.wantsDifference, answer.batches.isEmpty, answer.changes.isEmpty, answer.adopted.isEmpty {
             let isKnown: Bool = indexes[job.owner]?.knowsAny(of: keys, among: peers) ?? false
             answer.difference = await copies.difference(of: job, context: request.context, hasKnownKey: isKnown)
         }
@@ -130,7 +145,7 @@ final class ResultCache {
             guard !shards.isEmpty else { continue }
             let places: [[CacheIndex.Place]] = await index(of: job.owner, reading: [peer]).places(
                 of: shards.map(\.key), among: [peer])
-            let found: (hits: [Hit], count: Int) = await find(
+            let found: (hits: [Hit], count: Int) = await findStored(
                 shards, at: places, among: [peer], refers: true, keepsLabels: true)
             answer.count = found.count
             answer.earlier = found.hits.map(\.reference.head).map {
@@ -181,9 +196,44 @@ final class ResultCache {
         return await index(of: owner, reading: unread.compactMap { jobs.job(withKey: $0.key) })
     }
 
+    private func judge(for job: ScatterJob) -> HostFileJudge {
+        if let known = judges.first(where: { $0.serves(job) }) { return known }
+        let judge = HostFileJudge(for: job, copies)
+        judges = judges.suffix(ResultCache.recentHolders) + [judge]
+        return judge
+    }
+
+    /// Like ``findStored(_:at:among:refers:keepsLabels:)``, without the results whose host files have changed.
+    private func find(
+        _ shards: [CacheRequest.Shard], at places: [[CacheIndex.Place]], among peers: [ScatterJob], refers: Bool,
+        for job: ScatterJob
+    ) async throws(CoterieError) -> (hits: [Hit], count: Int, changes: [CacheChange]) {
+        let judge: HostFileJudge = judge(for: job)
+        let positions: [Int: Int] = Dictionary(zip(shards.map(\.number), 0...)) { $1 }
+        var (places, reasons): ([[CacheIndex.Place]], [Int: String]) = (places, [:])
+        while true {
+            let (hits, count): ([Hit], Int) = await findStored(shards, at: places, among: peers, refers: refers)
+            let claimed: [Hit] = hits.filter { $0.claim != nil }
+            let changes: [String?] = try await judge.changes(of: claimed.compactMap(\.claim))
+            guard changes.contains(where: { $0 != nil }) else {
+                for hit in hits { reasons[hit.reference.head.shard] = nil }
+                let listed: [CacheChange] = shards.prefix(count).compactMap { shard in
+                    reasons[shard.number].map { CacheChange(shard: shard.number, text: $0) }
+                }
+                return (hits, count, listed)
+            }
+            // An older result may be from before a change that has been undone.
+            for case (let hit, let change?) in zip(claimed, changes) {
+                let shard: Int = hit.reference.head.shard
+                reasons[shard] = reasons[shard] ?? change
+                if let at = positions[shard] { places[at].removeAll { $0 == hit.place } }
+            }
+        }
+    }
+
     /// Looks up shards in order until the answer reaches its blob or byte limit. `count` is the number of shards looked
     /// up.
-    private func find(
+    private func findStored(
         _ shards: [CacheRequest.Shard], at places: [[CacheIndex.Place]], among peers: [ScatterJob], refers: Bool,
         keepsLabels: Bool = false
     )
@@ -208,11 +258,19 @@ final class ResultCache {
                     continue
                 }
                 guard var reference = results[place.shard] else { continue }
+                if referred[place.peer] == nil {
+                    referred[place.peer] = Dictionary(peers[place.peer].referred.map { ($0.digest, $0) }) { $1 }
+                }
+                var claim: HostFileJudge.Claim?
+                if case let text = reference.head.facts.hostFiles, !text.isEmpty {
+                    guard let record = HostFileRecord(text: text),
+                        case let lists = record.lists.compactMap({ referred[place.peer]?[$0] }),
+                        lists.count == record.lists.count
+                    else { continue }
+                    claim = .init(node: reference.head.node, lists: lists, inline: record.inline, source: source)
+                }
                 var first: Blob?
                 if let digest = reference.slice?.digest {
-                    if referred[place.peer] == nil {
-                        referred[place.peer] = Dictionary(peers[place.peer].referred.map { ($0.digest, $0) }) { $1 }
-                    }
                     first = digest == blob.digest ? blob : referred[place.peer]?[digest]
                     guard first?.isReleased == false else { continue }
                 }
@@ -222,7 +280,9 @@ final class ResultCache {
                 reference.head.shard = shard.number
                 if !keepsLabels { reference.head.label = shard.label }
                 reference.head.attempts = 0
-                let hit = Hit(reference: reference, source: source, first: first, rest: Array(blobs.dropFirst()))
+                let hit = Hit(
+                    reference: reference, source: source, first: first, rest: Array(blobs.dropFirst()), place: place,
+                    claim: claim)
                 taken += refers ? reference.resolvedBytes : reference.head.facts.bodyBytes
                 named.formUnion(hit.blobs.map(\.digest))
                 hits.append(hit)

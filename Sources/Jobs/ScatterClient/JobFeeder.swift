@@ -47,9 +47,6 @@ public final class JobFeeder {
     private var sealedCount = 0
     private var lastByte: UInt8 = 0
     private var storing = FIFO<(number: Int, segment: InputSegment, blob: LoopFuture<Blob>)>()
-    /// Whether arguments are checked for paths on the host, whose files the result cache cannot track. True in a job
-    /// that uses the cache, until one such path has been reported.
-    private var checksArguments: Bool
     private var isCommitting = false
     private var isFinished = false
     private let progressed = LoopCondition()
@@ -75,7 +72,6 @@ public final class JobFeeder {
             shardBytes > 0 ? .bytes(shardBytes) : handle.job.spec.sharder, format: self.format,
             isChecked: isChecked ?? (handle.job.rules == .checked))
         cutter = PieceCutter(handle.job.spec.shardsAreFiles ? .fileShard : .plain)
-        checksArguments = handle.job.spec.cache && handle.job.spec.sharder == .arguments
         timer = LoopTimer(loop: handle.loop)
         committer = LoopFuture(on: handle.loop) { () throws(CoterieError) in
             defer {
@@ -215,21 +211,7 @@ public final class JobFeeder {
             let last = Int(range.end) - 1 - start
             if range.count > 0, (last >= 0 ? input[input.startIndex + last] : lastByte) == 13 { range.end -= 1 }
         }
-        if checksArguments { checkArgument(range) }
         shards.append(range)
-    }
-
-    /// Warns if an argument is a host path that the cache cannot track. Skips an argument that begins in an earlier
-    /// segment.
-    private func checkArgument(_ range: ShardRange) {
-        let offset: Int = Int(range.start) - sealed.endByte
-        guard bytes.indices.contains(offset), bytes[offset] == UInt8(ascii: "/") else { return }
-        let value = String(decoding: bytes[offset...].prefix(min(Int(range.count), 200)), as: UTF8.self)
-        guard let warning = handle.job.spec.cacheWarning(about: value, in: "an argument", remedy: "--files") else {
-            return
-        }
-        notes.append(warning)
-        checksArguments = false
     }
 
     /// Seals the segment if it is full. Called only at the boundaries that ``PieceCutter`` finds, so that a full

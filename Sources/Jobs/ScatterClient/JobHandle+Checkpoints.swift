@@ -42,7 +42,7 @@ extension JobHandle {
             while fetches.count < JobHandle.blobsInFlight, let blob = blobs.popFirst() {
                 fetches.append(
                     LoopFuture(on: loop) { () throws(CoterieError) in
-                        try await self.fetch(blob, of: checkpoint.version, shard: shard, onWait: onWait)
+                        try await self.fetch(blob, of: checkpoint, shard: shard, onWait: onWait)
                     })
             }
             guard let next = fetches.popFirst() else { return }
@@ -51,7 +51,7 @@ extension JobHandle {
     }
 
     private func fetch(
-        _ blob: Blob, of version: CheckpointVersion, shard: Int,
+        _ blob: Blob, of stored: StoredCheckpoint, shard: Int,
         onWait: (CoterieError) async throws(CoterieError) -> Void
     ) async throws(CoterieError) -> [UInt8] {
         let bytes: [UInt8] = try await repeating(within: dataTimeout) { () throws(CoterieError) in
@@ -59,7 +59,7 @@ extension JobHandle {
         } onFailure: { error throws(CoterieError) in
             // A new version is committed before the old files go, so the record is read after the nodes have answered.
             let loss: CoterieError? = await lossAmong([blob.digest])
-            guard try await checkpoint(of: shard).shards.first?.stored?.version == version else {
+            guard try await checkpoint(of: shard).shards.first?.stored?.version == stored.version else {
                 throw CoterieError(
                     .conflict, "the checkpoint of shard \(shard) was replaced while it was read", hint: "try again")
             }
@@ -69,8 +69,10 @@ extension JobHandle {
             try await onWait(error)
             await loop.sleep(.milliseconds(400))
         }
-        let mark = CheckpointMark(beginning: bytes[...], ofJob: job.key)
-        guard bytes.count == blob.size, mark == CheckpointMark(shard: shard, version: version) else {
+        let writer: CheckpointWriter =
+            stored.writer ?? CheckpointWriter(job: job.key, shard: shard, version: stored.version)
+        let mark = CheckpointMark(beginning: bytes[...], ofJob: writer.job)
+        guard bytes.count == blob.size, mark == CheckpointMark(shard: writer.shard, version: writer.version) else {
             throw CoterieError(.failed, "a part of the checkpoint of shard \(shard) belongs to something else")
         }
         return bytes

@@ -130,6 +130,8 @@ public enum GatherMessage: Hashable, Sendable {
     case redialling
     /// The cluster has committed a checkpoint of this attempt. It is progress if the next attempt would begin further on.
     case checkpointStored(AttemptID, isProgress: Bool = true)
+    /// A list of the host's files that a following result names: see ``HostFileRecord``.
+    case hostFiles([UInt8])
 
     // Root to leaf.
     indirect case shard(ShardOrder)
@@ -197,6 +199,7 @@ public enum GatherMessage: Hashable, Sendable {
         case .proceed: 60
         case .jobUpdated: 61
         case .checkpointStored(_, let isProgress): isProgress ? 86 : 87
+        case .hostFiles: 88
         case .inspection: 90
         case .direct: 91
         }
@@ -247,10 +250,13 @@ public enum GatherMessage: Hashable, Sendable {
             w.u64(attempt.number)
             outcome.encode(into: &w)
             facts.encode(into: &w)
-            guard let timing = facts.timing else { break }
-            for value in [timing.startedAt, timing.storedCPU] { w.natural(value) }
-            if facts.isShortened || facts.hasProgressed { w.bool(facts.isShortened) }
-            if facts.hasProgressed { w.bool(true) }
+            let hasFiles: Bool = !facts.hostFiles.isEmpty
+            guard facts.timing != nil || hasFiles else { break }
+            for value in [facts.timing?.startedAt, facts.timing?.storedCPU] { w.natural(value ?? 0) }
+            if facts.isShortened || facts.hasProgressed || hasFiles { w.bool(facts.isShortened) }
+            if facts.hasProgressed || hasFiles { w.bool(facts.hasProgressed) }
+            if hasFiles { w.string(facts.hostFiles) }
+        case .hostFiles(let list): w.raw(list)
         case .watch(let attempt, let limit):
             w.u64(attempt.number)
             w.natural(limit ?? 0)
@@ -307,12 +313,14 @@ public enum GatherMessage: Hashable, Sendable {
             let (attempt, outcome) = (AttemptID(try r.u64()), try AttemptOutcome(decoding: &r))
             var facts = try AttemptFacts(decoding: &r)
             if !r.isAtEnd {
-                facts.timing = AttemptTiming(
-                    startedAt: try r.natural(max: 1 << 50), storedCPU: try r.natural(max: 1 << 44))
+                let (startedAt, cpu): (Int, Int) = (try r.natural(max: 1 << 50), try r.natural(max: 1 << 44))
+                if startedAt > 0 { facts.timing = AttemptTiming(startedAt: startedAt, storedCPU: cpu) }
             }
             if !r.isAtEnd { facts.isShortened = try r.bool() }
             if !r.isAtEnd { facts.hasProgressed = try r.bool() }
+            if !r.isAtEnd { facts.hostFiles = try r.string(max: HostFileRecord.textBytes) }
             return .finished(attempt, outcome, facts)
+        case 88: return .hostFiles(Array(r.rest()))
         case 59:
             let (attempt, limit) = (AttemptID(try r.u64()), try r.natural(max: 1 << 20))
             return .watch(attempt, crowdLimit: limit > 0 ? limit : nil)

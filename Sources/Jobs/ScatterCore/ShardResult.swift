@@ -7,7 +7,7 @@
 // The result of a failed shard has neither output nor files. What its last attempt wrote follows as a separate record.
 // That record has a shard number that no real shard has, so that no reader of any release takes it for a result.
 //
-// From feature level 7 on, a head may follow a record with the attempt's timing and the source of a reused result. That
+// From feature level 7 on, a head may follow a record with the attempt's timing, its host files and the source of a reused result. That
 // record has the form of a head, with the same shard, the state `running` and no body. Readers of earlier releases keep
 // only the last head of each shard, and so pass over it.
 //
@@ -72,6 +72,8 @@ public struct AttemptFacts: Hashable, Sendable {
     /// Whether an attempt that has timed out has stored a checkpoint with new content. It travels only with ``timing``,
     /// and only to the root.
     public var hasProgressed: Bool = false
+    /// The text of a ``HostFileRecord``; empty unless the cache must check the host's files. It travels like ``timing``.
+    public var hostFiles: String = ""
 
     /// The notice that is appended to a command's standard error if its background processes were killed.
     /// Stored results are recognised by these words, so they must not change.
@@ -146,7 +148,7 @@ public struct ShardResult: Hashable, Sendable {
     /// The head as roots and the clients of direct shards get it, in the form that 0.7.0 reads.
     public var withoutDetails: ShardResult {
         var plain: ShardResult = self
-        (plain.facts.timing, plain.source) = (nil, nil)
+        (plain.facts.timing, plain.source, plain.facts.hostFiles) = (nil, nil, "")
         return plain
     }
 
@@ -160,12 +162,12 @@ public struct ShardResult: Hashable, Sendable {
     }
 
     public func encode(into writer: inout ByteWriter) {
-        if facts.timing != nil || source != nil {
+        if facts.timing != nil || source != nil || !facts.hostFiles.isEmpty {
             var numbers = AttemptFacts()
             (numbers.milliseconds, numbers.peakMemory) = (facts.timing?.storedCPU ?? 0, facts.timing?.startedAt ?? 0)
             ShardResult(
                 shard: shard, state: .running, node: source?.job ?? "", attempts: source?.shard ?? 0, label: "",
-                facts: numbers
+                error: facts.hostFiles, facts: numbers
             ).encode(into: &writer)
         }
         writer.natural(shard)
@@ -173,7 +175,7 @@ public struct ShardResult: Hashable, Sendable {
         writer.text(node, max: Limits.nameBytes)
         writer.natural(attempts)
         writer.text(label, max: ShardResult.labelBytes)
-        writer.text(error, max: GatherFailure.errorBytes)
+        writer.text(error, max: state == .running ? HostFileRecord.textBytes : GatherFailure.errorBytes)
         facts.encode(into: &writer)
     }
 
@@ -188,6 +190,7 @@ public struct ShardResult: Hashable, Sendable {
         if details.facts.peakMemory > 0 {
             facts.timing = AttemptTiming(startedAt: details.facts.peakMemory, storedCPU: details.facts.milliseconds)
         }
+        facts.hostFiles = details.error
         if !details.node.isEmpty { source = ResultSource(job: details.node, shard: details.attempts) }
     }
 
@@ -200,7 +203,7 @@ public struct ShardResult: Hashable, Sendable {
         node = try reader.string(max: Limits.nameBytes)
         attempts = try reader.natural(max: 1 << 32)
         label = try reader.string(max: ShardResult.labelBytes)
-        error = try reader.string(max: GatherFailure.errorBytes)
+        error = try reader.string(max: state == .running ? HostFileRecord.textBytes : GatherFailure.errorBytes)
         facts = try AttemptFacts(decoding: &reader)
     }
 }

@@ -45,7 +45,6 @@ extension ScatterGatherSpec {
             )
         }
         if !strict, let placeholder { warnings.append("\(placeholder.text) (\(placeholder.remedy))") }
-        if let hostPathWarning { warnings.append(hostPathWarning) }
         return warnings
     }
 }

@@ -174,7 +174,7 @@ final class CommandProcess {
         guard environmentVariable("COTERIE_INHERIT_ENV") != nil else { return [] }
         let own: [String] = [
             ContainerSpec.ownDirectoryVariable, ContainerSpec.plainDirectoryVariable, ContainerSpec.nicenessVariable,
-            ContainerSpec.limitsVariable, ContainerSpec.ownCgroupVariable,
+            ContainerSpec.limitsVariable, ContainerSpec.ownCgroupVariable, ContainerSpec.hostFilesVariable,
         ]
         return ChildProcess.currentEnvironment.filter { entry in !own.contains { entry.hasPrefix($0 + "=") } }.map {
             entry in

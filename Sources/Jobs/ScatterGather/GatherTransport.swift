@@ -38,6 +38,8 @@ public protocol GatherTransport: AnyObject {
     func leaf(_ pod: String, of id: String, then: @escaping (Result<JSONValue, CoterieError>) -> Void)
     /// Tells this pod's node that the container has a process which SIGKILL does not end.
     func reportUnkillable(then: @escaping (CoterieError?) -> Void)
+    /// The code with which this container has last ended; nil in its first run.
+    func lastExitCode(then: @escaping (Int32?) -> Void)
     /// Access to the record and the data of a job.
     func backend(for id: String) -> any ScatterBackend
     /// Stops listening.
@@ -141,6 +143,14 @@ public final class ClusterGatherTransport: GatherTransport {
 
     public func leaf(_ pod: String, of id: String, then: @escaping (Result<JSONValue, CoterieError>) -> Void) {
         client.query(.leaf(pod, gather: id)) { then($0) }
+    }
+
+    public func lastExitCode(then: @escaping (Int32?) -> Void) {
+        let name: JSONValue = .string(environmentVariable("COTERIE_CONTAINER") ?? "leaf")
+        client.query(.ownPod, deadline: .seconds(30)) { answer in
+            let own: JSONValue? = (try? answer.get())?["containers"]?.arrayValue?.first { $0["name"] == name }
+            then(own?["lastExitCode"]?.intValue.map { Int32(clamping: $0) })
+        }
     }
 
     public func reportUnkillable(then: @escaping (CoterieError?) -> Void) {

@@ -156,8 +156,12 @@ package struct GatherWait: ParsableCommand {
             var said = JSONValue.null
             let restarts = RestartNotices(client, loop: loop) { writeError("coterie: " + $0) }
             var checkpoints = CheckpointNotices()
+            var cacheNotices: Set<String> = []
             func warnOfCheckpoints(in gather: JSONValue) {
                 checkpoints.fresh(gather.list("checkpointWarnings").compactMap(\.stringValue)).forEach(writeWarning)
+                for case .string(let notice) in gather.list("cacheNotices") where cacheNotices.insert(notice).inserted {
+                    writeError("coterie: " + notice)
+                }
             }
             var end = try await follow(id, client, loop) { gather in
                 if !Invocation.options.json {

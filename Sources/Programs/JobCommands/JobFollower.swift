@@ -58,6 +58,7 @@ final class JobFollower {
     private var isEnding = false
     /// The warnings about checkpoints that were shown while the job ran.
     private var checkpointNotices: CheckpointNotices = CheckpointNotices()
+    private var saidCacheNotices: Int = 0
     private lazy var restarts: RestartNotices = RestartNotices(display.client, loop: loop) { [weak self] in
         self?.say($0)
     }
@@ -158,6 +159,7 @@ final class JobFollower {
             PipelineReport.reuse(in: await EarlierStages(before: job.id, display.client).documents().dropLast())
                 .forEach(say)
         }
+        sayCacheNotices(of: job)
         if let reused = progress.reused, progress.total > 0 {
             say("reused \(reused) of \(progress.total) shards from the cache")
         }
@@ -264,6 +266,11 @@ final class JobFollower {
 
     // MARK: - Progress
 
+    private func sayCacheNotices(of job: ScatterJob) {
+        job.cacheNotices.dropFirst(saidCacheNotices).forEach(say)
+        saidCacheNotices = job.cacheNotices.count
+    }
+
     private func showProgress(_ handle: JobHandle, _ notices: WaitNotices) async {
         let began = loop.now
         var (rate, rates): (WorkRate, [String: WorkRate]) = (WorkRate(now: began), [:])
@@ -275,6 +282,7 @@ final class JobFollower {
             guard (try? handle.checkOpen()) != nil, !handle.job.state.isTerminal, !isEnding else { return }
             let job = handle.job
             turns += 1
+            sayCacheNotices(of: job)
             await restarts.report(job.history.restarts, of: job.id)
             for warning in checkpointNotices.fresh(job.checkpoints.warnings) {
                 line.clear()

@@ -131,6 +131,7 @@ extension Agent {
                 "name": .string(container.name), "role": .string(role),
                 "running": .bool(container.hasProcess), "down": .bool(update?.isDown(container.name) ?? hasEnded),
                 "mayRely": .bool(relying.contains(container.name)),
+                "lastExitCode": container.lastExit.map { JSONValue(Int($0.code)) } ?? .null,
                 "updating": .bool(update?.containers.contains(container.name) ?? false),
             ]
         }

@@ -14,6 +14,7 @@ import Security
 package final class PodAgent {
     private let loop: EventLoop
     let options: PodRuntimeOptions
+    package var homes: [String] { options.homes }
     let seals: SecretSeals
     package private(set) var runtime: PodRuntime?
     /// Why this node cannot run pods; nil if it can.

@@ -211,6 +211,16 @@ public struct CacheIndex: Sendable {
         }
     }
 
+    /// For each key, the newest checkpoint that a later job may continue.
+    public func checkpoints(of keys: [CacheKey], among peers: [ScatterJob]) -> [CheckpointOffer?] {
+        let owners: [Int] = owners(among: peers)
+        return keys.map { key in
+            var holders: [(peer: Int, shard: Int)] = []
+            visit(key, owners: owners) { holders.append(($0, $1)) }
+            return holders.sorted(by: >).lazy.compactMap { CheckpointOffer(of: $0.shard, in: peers[$0.peer]) }.first
+        }
+    }
+
     /// Whether one of the peers had a shard with one of the keys, whether or not that shard has a usable result.
     public func knowsAny(of keys: [CacheKey], among peers: [ScatterJob]) -> Bool {
         let owners: [Int] = owners(among: peers)

@@ -64,6 +64,7 @@ extension ScatterJobUpdate {
         plain.job.status.lostStarts = 0
         plain.job.end.setupOutput = ""
         plain.job.cacheDifference = ""
+        plain.job.cacheNotices = []
         plain.job.provenance = nil
         plain.job.history = .absent
         plain.job.steering = .absent
@@ -75,6 +76,7 @@ extension ScatterJobUpdate {
         members += job.status.explanations
         members.text("setupOutput", unlessEmpty: job.end.setupOutput)
         members.text("cacheDifference", unlessEmpty: job.cacheDifference)
+        members.texts("cacheNotices", job.cacheNotices)
         members.text("provenance", job.provenance.map { Base64.encode($0.encoded) })
         if job.history.restarts > 0 { members.value("restarts", JSONValue(job.history.restarts)) }
         if job.status.lostStarts > 0 { members.value("lostStarts", JSONValue(job.status.lostStarts)) }
@@ -98,6 +100,7 @@ extension ScatterJobUpdate {
         job.history.restarts = Int(clamping: document["restarts"]?.intValue ?? 0)
         job.status.lostStarts = Int(clamping: max(0, document["lostStarts"]?.intValue ?? 0))
         job.cacheDifference = document["cacheDifference"]?.stringValue ?? ""
+        job.cacheNotices = document["cacheNotices"]?.arrayValue?.compactMap(\.stringValue) ?? []
         let provenance: [UInt8]? = document["provenance"]?.stringValue.flatMap { Base64.decode($0) }
         job.provenance = provenance.flatMap { try? JobProvenance(encoded: $0) }
         let steering: [UInt8]? = document["steering"]?.stringValue.flatMap { Base64.decode($0) }

@@ -176,12 +176,26 @@ extension ScatterJob {
     /// The number of results that came from earlier jobs; nil without the cache.
     public var reusedCount: Int? { spec.cache ? results.reduce(0) { $0 + $1.reused } : nil }
 
-    mutating func take(_ keys: CacheKeys, difference: String) -> SchedulingResult {
+    public static let cacheNoticeLimit: Int = 12
+
+    mutating func note(_ notices: [String]) {
+        for notice in notices.map({ $0.clipped(JobProvenance.textBytes) })
+        where cacheNotices.count < ScatterJob.cacheNoticeLimit && !cacheNotices.contains(notice) {
+            cacheNotices.append(notice)
+        }
+    }
+
+    mutating func take(keysOf commit: ScatterJobCommand.Commit) -> SchedulingResult {
+        let (keys, difference): (CacheKeys, String) = (commit.cacheKeys, commit.difference)
         guard keys.endShard > runnableCount else { return .unchanged }
-        guard spec.cache, keys.endShard <= shardCount, keys.blob.isValid else {
+        guard spec.cache, keys.endShard <= shardCount, keys.blob.isValid,
+            commit.adopted.allSatisfy({ spec.checkpoint != nil && $0.shard < keys.endShard && $0.file.isValid })
+        else {
             return .refused(.badInput, "gather \(id): invalid keys for the cache", hint: nil)
         }
         cacheKeys.append(keys)
+        note(commit.cacheNotices)
+        for adopted in commit.adopted where !done.contains(adopted.shard) { checkpoints.adopt(adopted) }
         if !difference.isEmpty { cacheDifference = difference.clipped(SchedulingLimits.reasonBytes) }
         return .done
     }

@@ -82,6 +82,7 @@ extension ScatterJob {
         if history.attempts.contains(where: { $0.state != .running }) { members.value("hasHistory", true) }
         members += status.explanations + jobs.chainMembers(of: self)
         if reusedCount == 0 { members.text("cacheDifference", unlessEmpty: cacheDifference) }
+        members.texts("cacheNotices", cacheNotices)
         if state.isTerminal, hasReleasedResults { members.value("resultsRemoved", true) }
         guard !state.isTerminal else { return .object(members) }
         var waits: [WaitReason] = reportedWaits(pods: pods, scheduling, now: now, census: census, among: jobs)

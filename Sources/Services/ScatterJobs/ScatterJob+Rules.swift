@@ -169,7 +169,7 @@ extension ScatterJob {
     private mutating func take(_ commit: ScatterJobCommand.Commit) -> SchedulingResult {
         guard commit.epoch == epoch, epoch > 0 else { return isFenced }
         guard !state.isTerminal else { return hasEnded }
-        if commit.cacheKeys != .absent { return take(commit.cacheKeys, difference: commit.difference) }
+        if commit.cacheKeys != .absent { return take(keysOf: commit) }
         guard commit.referred.allSatisfy(\.isValid) else { return invalid("reused result") }
         if !commit.batches.isEmpty, commit.position != results.count {
             let isRepeated = results.last?.blobs.first?.digest == commit.batches.last?.blobs.first?.digest
@@ -193,6 +193,7 @@ extension ScatterJob {
             for batch in commit.batches where rules == .checked { superseded.formUnion(batch.shortened) }
         }
         refer(to: commit.referred)
+        note(commit.cacheNotices)
         if !commit.batches.isEmpty { rootFailures = 0 }
         if !commit.failures.isEmpty { failures = ScatterJob.bounded(failures + commit.failures) }
         let earlier: RootStatus = status

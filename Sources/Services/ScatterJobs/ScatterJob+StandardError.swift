@@ -39,6 +39,8 @@ extension ScatterJob {
         job.end.unfinished = end.unfinished.map(shown)
         job.end.failure = end.failure.map(shown)
         job.status = status.withoutQuotes
+        // A path may come from a shard's input.
+        job.cacheNotices = []
         if chain.isEach { job.history.removeQuotes() }
         if createdAtLevel < FeatureLevel.unquotedSources, !chain.sources.isEmpty { job.removeQuotesOfSources() }
         return job

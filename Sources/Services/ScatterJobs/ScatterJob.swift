@@ -49,12 +49,15 @@ public struct ScatterJob: TaggedRecord, Sendable {
     public internal(set) var results: [ResultBatch] = []
     /// For a job that uses the result cache: the cache keys of the shards that have been looked up.
     public internal(set) var cacheKeys: [CacheKeys] = []
-    /// The blobs of earlier jobs that hold the reused results. This job's directory has its own links to their files.
+    /// The blobs of earlier jobs that hold the reused results, to which this job's directory has its own links, and the lists
+    /// of the host's files that results name.
     public internal(set) var referred: [Blob] = []
     /// The shards whose results must not be reused, because a later job with the option `refresh` computes them again.
     public internal(set) var superseded: ShardSet = ShardSet()
     /// Why the first shards were not in the cache.
     public internal(set) var cacheDifference: String = ""
+    /// Which of the host's files have changed, which shards continue from other jobs, and what the cache cannot see.
+    public internal(set) var cacheNotices: [String] = []
     /// Increases with each new root and each retry. Only the root with the current epoch may commit.
     public internal(set) var epoch = 0
     /// `run` is the number of retries, and `firstBatchOfRun` is the index in `results` at which the latest retry began.
@@ -148,6 +151,7 @@ public struct ScatterJob: TaggedRecord, Sendable {
         field(150, &history)
         field(151, &checkpoints)
         field(152, &steering)
+        field(200, &cacheNotices)
         field(170, &plainPeers)
     }
 

@@ -120,6 +120,10 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         public var superseded: [SupersededResults] = []
         /// Sent with `cacheKeys`: an explanation of why the keys were not in the cache.
         public var difference: String = ""
+        /// Further lines for ``ScatterJob/cacheNotices``.
+        public var cacheNotices: [String] = []
+        /// Sent with `cacheKeys`: the checkpoints with which those shards begin.
+        public var adopted: [AdoptedCheckpoint] = []
 
         public init() {}
         public static var absent: Commit { Commit() }
@@ -134,6 +138,8 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
             field(111, &referred)
             field(112, &superseded)
             field(113, &difference)
+            field(150, &cacheNotices)
+            field(151, &adopted)
         }
     }
 

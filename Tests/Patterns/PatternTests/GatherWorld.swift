@@ -122,6 +122,8 @@ final class GatherCluster {
             }
         }
 
+        func lastExitCode(then: @escaping (Int32?) -> Void) { then(nil) }
+
         func reportUnkillable(then: @escaping (CoterieError?) -> Void) { then(nil) }
 
         func backend(for id: String) -> any ScatterBackend { cluster.backend }

@@ -22,7 +22,7 @@ extension ReplicatedState {
         return scatter[id].map(isGuests(job:)) ?? (scheduling.gather(id) == nil)
     }
 
-    private func isGuests(job: ScatterJob) -> Bool {
+    func isGuests(job: ScatterJob) -> Bool {
         guard let leaf = job.leafPod else { return true }
         // Only a job of the owner has an account without a shared directory. It keeps that when its login is revoked.
         if leaf.isOfPlainJob || leaf.here != nil && !leaf.sharesDirectory { return false }

@@ -27,6 +27,7 @@ final class CommandRunner: ShardRunner {
     private let stopWait: TimeSpan
     private let options: GatherLeafOptions
     private let workspace: Workspace
+    private let hostFiles: HostFileWatch?
     private let grid: Grid?
     private var line: CheckedLine?
     private var current: ShardTask?
@@ -43,10 +44,11 @@ final class CommandRunner: ShardRunner {
     init(
         loop: EventLoop, spec: ScatterGatherSpec, rules: JobChecks, stopWait: TimeSpan,
         options: GatherLeafOptions,
-        workspace: Workspace,
+        workspace: Workspace, hostFiles: HostFileWatch? = nil,
         resolvingThrough references: JobHandle? = nil, checkpoints: LeafCheckpoints? = nil
     ) {
         self.checkpoints = checkpoints
+        self.hostFiles = hostFiles
         self.references = references
         self.loop = loop
         self.spec = spec
@@ -210,11 +212,15 @@ final class CommandRunner: ShardRunner {
                     ? "standard output" : workspace.firstReturnedFile.map { "$COTERIE_OUT/\($0.text)" }
             }
         }
-        let process = try CommandProcess(
-            loop: loop, shell.words(for: spec.leaf, argument: first), of: shell, line: line, argument: first,
-            in: workspace.directory, variables: variables, input: input,
-            scratch: options.scratch
-        )
+        let texts: [String] = if case .text(let text) = first { [spec.leaf, text] } else { [spec.leaf] }
+        let process: CommandProcess = try hostFiles.watch(
+            .init(texts, variables: variables, in: workspace.directory, inheriting: keeper?.hostFiles ?? []),
+            isLasting: false
+        ) { () throws(CoterieError) in
+            try CommandProcess(
+                loop: loop, shell.words(for: spec.leaf, argument: first), of: shell, line: line, argument: first,
+                in: workspace.directory, variables: variables, input: input, scratch: options.scratch)
+        }
         // The descriptor of the standard input must stay open until the process has it.
         withExtendedLifetime(resolved) {}
         self.process = process
@@ -264,7 +270,11 @@ final class CommandRunner: ShardRunner {
         result.standardError = end.standardError
         result.output = end.output
         result.files = end.files
-        finish(task, result)
+        guard let hostFiles else { return finish(task, result) }
+        hostFiles.afterRecording { [self] in
+            result.note(hostFiles.record)
+            finish(task, result)
+        }
     }
 
     private func finish(_ task: ShardTask, _ result: ShardTask.Result) {

@@ -1,6 +1,7 @@
 // A leaf of a scatter job. ``LeafMachine`` makes the decisions, and this class carries them out: it talks to the root and the node,
 // keeps the bytes of inputs and results, and has a ``ShardRunner`` run the shards.
 import EventLoop
+import Glibc
 import Model
 import PatternKit
 import ScatterClient
@@ -20,6 +21,9 @@ public final class GatherLeaf: SuppliedContainer, ProgressSource {
     private var channel: GatherChannel?
     private var workspace: Workspace?
     private var runner: (any ShardRunner)?
+    private var hostFiles: HostFileWatch?
+    /// The lists of the host's files that were sent on the present connection.
+    private var sentLists: Set<ContentDigest> = []
     private var slot: SlotHolder?
     /// Access to the job's record and data in the cluster. Nil until a root has welcomed the leaf.
     private var handle: JobHandle?
@@ -165,6 +169,7 @@ public final class GatherLeaf: SuppliedContainer, ProgressSource {
                 channel.onDrain = { [weak self] in self?.change { $0.drained() } }
                 channel.batchesWrites = true
                 self.channel = channel
+                sentLists = []
                 change { $0.connected(through: stream.node) }
                 while self.channel != nil { await isDisconnected.wait() }
             } catch {
@@ -233,14 +238,34 @@ public final class GatherLeaf: SuppliedContainer, ProgressSource {
         runner?.kill()
         runner = nil
         workspace = nil
+        hostFiles = nil
         slot?.close()
         slot = nil
         prepare { [self] handle throws(CoterieError) in
-            switch try await WorkspacePreparation(job: job, handle: handle, options: options, report: report).run() {
+            if HostFileWatch.isNeeded(for: job) { hostFiles = await watchHostFiles(of: job) }
+            let preparation = WorkspacePreparation(
+                job: job, handle: handle, options: options, report: report, hostFiles: hostFiles)
+            switch try await preparation.run() {
             case .ready(let workspace): await startProgram(of: job, in: workspace)
             case .setupFailed(let why, let standardError, let output):
                 failUnlessMoving { $0.preparationFailed(why, standardError: standardError, output: output) }
             }
+        }
+    }
+
+    /// A process cannot be freed from the observer. So a leaf whose commands need that ends, and its next process learns
+    /// from the exit code that it must not observe them.
+    private func watchHostFiles(of job: ScatterJob) async -> HostFileWatch {
+        let code: Int32? = await withCheckedContinuation { continuation in
+            transport.lastExitCode { continuation.resume(returning: $0) }
+        }
+        let unobserved: HostFileRecord.Unobserved? = code.flatMap { .init(exitCode: $0) }
+        return HostFileWatch(for: job, scratch: options.scratch, unobserved: unobserved, loop: loop) {
+            [weak self] cause, process in
+            guard let self else { return }
+            report("leaf: starts again, because \(cause.notice(on: options.node))")
+            change { $0.stop(code: cause.exitCode) }
+            if let process { Glibc.kill(process, SIGKILL) }
         }
     }
 
@@ -255,12 +280,12 @@ public final class GatherLeaf: SuppliedContainer, ProgressSource {
         use(
             job.spec.streamLeaf
                 ? StreamRunner(
-                    loop: loop, job: job, options: options, workspace: workspace,
+                    loop: loop, job: job, options: options, workspace: workspace, hostFiles: hostFiles,
                     hasMore: { [weak self] in self?.machine.hasUnstartedShards ?? false },
                     onRoom: { [weak self] in self?.change { $0.drained() } })
                 : CommandRunner(
                     loop: loop, spec: job.spec, rules: job.rules, stopWait: job.stopWait, options: options,
-                    workspace: workspace,
+                    workspace: workspace, hostFiles: hostFiles,
                     resolvingThrough: job.hasReferenceShards ? handle : nil,
                     checkpoints: checkpoints(of: job, in: workspace)))
         change { $0.didSetUp(job) }
@@ -272,6 +297,7 @@ public final class GatherLeaf: SuppliedContainer, ProgressSource {
             CheckpointPlace(path, in: workspace, scratch: options.scratch), of: job,
             backend: transport.backend(for: job.id), pod: options.name, scratch: options.scratch, loop: loop,
             report: report)
+        checkpoints.hostFiles = hostFiles.map { ($0, options.node) }
         checkpoints.onStored = { [weak self] task, isProgress in
             self?.change { $0.checkpointStored(by: task.attempt, isProgress: isProgress) }
         }
@@ -373,6 +399,9 @@ public final class GatherLeaf: SuppliedContainer, ProgressSource {
 
     private func sendPiece(of task: ShardTask) {
         guard var result = task.result else { preconditionFailure("only a task that has ended is in the outbox") }
+        for list in result.hostLists where sentLists.insert(list.digest).inserted {
+            channel?.send(.hostFiles(list.bytes))
+        }
         for start in stride(from: 0, to: task.storedOutput.count, by: GatherLimits.blobCount) {
             let blobs: [Blob] = Array(task.storedOutput[start...].prefix(GatherLimits.blobCount))
             channel?.send(.storedOutput(task.attempt, blobs))
@@ -447,6 +476,7 @@ public final class GatherLeaf: SuppliedContainer, ProgressSource {
     private func finishExit(_ code: Int32) {
         runner = nil
         workspace = nil
+        hostFiles = nil
         tasks = [:]
         transport.close()
         onExit.take()?(code)

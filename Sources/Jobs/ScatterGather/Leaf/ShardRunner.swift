@@ -13,6 +13,8 @@ final class ShardTask {
         var standardError: [UInt8] = []
         var output: ResultBuffer?
         var files: ResultBuffer?
+        /// The lists that ``AttemptFacts/hostFiles`` names.
+        var hostLists: [HostFileList] = []
         /// Whether the result may go to the root. If false, the leaf holds it until ``ShardRunner/onConfirm`` is
         /// called.
         var isConfirmed: Bool = true

@@ -40,6 +40,7 @@ final class StreamRunner: ShardRunner {
     private let stopWait: TimeSpan
     private let options: GatherLeafOptions
     private let workspace: Workspace
+    private let hostFiles: HostFileWatch?
     private var process: StreamProcess?
     /// The tasks that the program has received and not answered, oldest first.
     private var sent = FIFO<ShardTask>()
@@ -52,6 +53,8 @@ final class StreamRunner: ShardRunner {
     /// A moving average of the time for one shard, in nanoseconds.
     private var pace = Double(StreamRunner.horizon.nanoseconds)
     private var hasTimedOut = false
+    /// Whether the process has ended, while that event waits for its turn.
+    private var hasExited: Bool = false
     private var kills: KillWatch?
     /// How many of the next answers were under way during a kill for memory that the program shows no sign of.
     private var doubtedAnswers: Int = 0
@@ -67,12 +70,12 @@ final class StreamRunner: ShardRunner {
     ///   - onRoom: called when ``hasRoom`` may have become true, although no task has ended.
     init(
         loop: EventLoop, job: ScatterJob, options: GatherLeafOptions, workspace: Workspace,
-        hasMore: @escaping () -> Bool, onRoom: @escaping () -> Void
+        hostFiles: HostFileWatch? = nil, hasMore: @escaping () -> Bool, onRoom: @escaping () -> Void
     ) {
         (self.loop, self.spec, self.options, self.workspace, lastAnswer) = (
             loop, job.spec, options, workspace, loop.now
         )
-        (rules, stopWait) = (job.rules, job.stopWait)
+        (rules, stopWait, self.hostFiles) = (job.rules, job.stopWait, hostFiles)
         timer = LoopTimer(loop: loop)
         held = HeldAnswers(loop: loop, job: job, hasMore: hasMore)
         held.onRoom = { [weak self] in
@@ -108,7 +111,7 @@ final class StreamRunner: ShardRunner {
 
     func stop(then: @escaping () -> Void) {
         endCallbacks()
-        guard let process, !process.isStuck else { return then() }
+        guard let process, !process.isStuck, !hasExited else { return then() }
         process.onStuck = nil
         process.onExit = { _ in then() }
         process.stop(wait: stopWait)
@@ -135,23 +138,36 @@ final class StreamRunner: ShardRunner {
         kills = KillWatch(loop: loop)
         sharedMemory = SharedMemoryWatch()
         disk = FreeSpaceWatch(options.scratch, loop: loop)
-        let process = try StreamProcess(
-            loop: loop,
-            options: CommandProcess.options(
-                shell.words(for: spec.leaf), in: workspace.directory, variables: variables,
-                scratch: options.scratch),
-            line: shell.line(for: spec.leaf),
-            framing: spec.streamFrames ? .frames : spec.streamTagged ? .tagged : .lines,
-            sizeLimit: StreamRunner.requestLimit)
+        let process: StreamProcess = try hostFiles.watch(
+            .init([spec.leaf], variables: variables, in: workspace.directory), isLasting: true
+        ) { () throws(CoterieError) in
+            try StreamProcess(
+                loop: loop,
+                options: CommandProcess.options(
+                    shell.words(for: spec.leaf), in: workspace.directory, variables: variables,
+                    scratch: options.scratch),
+                line: shell.line(for: spec.leaf),
+                framing: spec.streamFrames ? .frames : spec.streamTagged ? .tagged : .lines,
+                sizeLimit: StreamRunner.requestLimit)
+        }
         disk?.start(command: process.processID) { [weak process] in process?.kill() }
         kills?.start(command: process.processID)
         process.onOutput = { [weak self] in self?.checkKills() }
-        process.onAnswer = { [weak self] _, bytes in self?.answered(bytes) }
+        process.onAnswer = { [weak self] _, bytes in self?.inTurn { $0.answered(bytes) } }
         process.onStandardError = { [weak self] bytes in bytes.withUnsafeBytes { self?.standardError.append($0) } }
         process.onStall = { [weak self] in self?.giveUp($0) }
         process.onStuck = onStuck
-        process.onExit = { [weak self] in self?.exited($0) }
+        process.onExit = { [weak self] exit in
+            self?.hasExited = true
+            self?.inTurn { $0.exited(exit) }
+        }
         return process
+    }
+
+    /// An answer waits until the host's files that the program has read are recorded, and later events wait behind it.
+    private func inTurn(_ step: @escaping (StreamRunner) -> Void) {
+        guard let hostFiles, !hostFiles.isCurrent() else { return step(self) }
+        hostFiles.afterRecording { [weak self] in if let self, onEnd != nil { step(self) } }
     }
 
     /// After an out-of-memory kill of one of the command's processes, any further answer may be truncated, so this stops
@@ -212,6 +228,7 @@ final class StreamRunner: ShardRunner {
                 .withUnsafeBytes { standardError.append($0) }
         }
         if sent.isEmpty { result.facts.noteDiscarded(writtenFiles()) }
+        result.note(hostFiles?.record)
         awaitAnswer()
         result.isConfirmed = !held.add(task, took: took, isLast: sent.isEmpty)
         end(task, result)
@@ -229,7 +246,7 @@ final class StreamRunner: ShardRunner {
 
     private func exited(_ exit: StreamProcess.Exit) {
         if process?.isStuck == true, !sent.isEmpty { workspace.isAbandoned = true }
-        process = nil
+        (process, hasExited) = (nil, false)
         window = 1
         timer.stop()
         kills?.close()

@@ -21,6 +21,7 @@ struct WorkspacePreparation {
     let handle: JobHandle
     let options: GatherLeafOptions
     let report: Report
+    let hostFiles: HostFileWatch?
 
     func run() async throws(CoterieError) -> Outcome {
         let hasOwnHome: Bool = job.spec.cacheSetup && job.spec.setup != nil
@@ -64,6 +65,7 @@ struct WorkspacePreparation {
         }
         try await beginStrictly(in: workspace)
         if mounted?.setup == .included {
+            hostFiles?.assume(.init([job.spec.setup ?? ""], variables: job.spec.environment, in: workspace.directory))
             let hasDetails: Bool = try await handle.loop.blocking {
                 Result { () throws(CoterieError) -> Bool in
                     guard let details = try SetupDetails.mounted() else { return false }
@@ -163,10 +165,14 @@ struct WorkspacePreparation {
     private func run(_ command: String, under shell: Shell, in workspace: Workspace, variables: [String: String])
         async throws(CoterieError) -> CommandProcess.End?
     {
-        let process = try CommandProcess(
-            loop: handle.loop, shell.words(for: command), of: shell, line: shell.line(for: command),
-            in: workspace.directory, variables: variables,
-            input: .null, scratch: options.scratch)
+        let process: CommandProcess = try hostFiles.watch(
+            .init([job.spec.setup ?? ""], variables: variables, in: workspace.directory), isLasting: true
+        ) { () throws(CoterieError) in
+            try CommandProcess(
+                loop: handle.loop, shell.words(for: command), of: shell, line: shell.line(for: command),
+                in: workspace.directory, variables: variables,
+                input: .null, scratch: options.scratch)
+        }
         let hasEnded = LoopCondition()
         process.onEnd = { _ in hasEnded.signal() }
         while process.end == nil {

@@ -16,6 +16,7 @@ final class CacheLookup {
     /// spent hashing shards before the request is sent.
     private static let requestBytes: Int = 2 << 20
     private static let requestShardBytes: Int = 48
+    private static let adoptedBlobLimit: Int = 4_096
     private static let hashingTime: TimeSpan = .milliseconds(500)
 
     private let handle: JobHandle
@@ -34,6 +35,9 @@ final class CacheLookup {
     /// The node's explanation of why this job has no cache hits, such as a changed file; nil before the node has been
     /// asked.
     private var difference: String?
+    private var notices: CacheNotices = CacheNotices()
+    /// The checkpoints of the shards whose keys are not committed yet.
+    private var adopted: [AdoptedCheckpoint] = []
     /// The keys that are already assigned to shards of this job. The entry for the key of a shard's first replicate
     /// counts the replicates so far, so that the next identical shard finds its own key without a search.
     private var taken: [CacheKey: Int] = [:]
@@ -117,7 +121,15 @@ final class CacheLookup {
     }
 
     /// All shards below this number either have a committed result from the cache or are known to need a leaf.
-    private var decided: Int { pending.first ?? unasked.first?.number ?? hashed }
+    /// One commit has only as many checkpoints as fit into it.
+    private var decided: Int {
+        var blobs: Int = 0
+        let surplus: AdoptedCheckpoint? = adopted.first { checkpoint in
+            defer { blobs += checkpoint.file.blobs.count + checkpoint.file.hostLists.count + 2 }
+            return blobs > CacheLookup.adoptedBlobLimit
+        }
+        return min(pending.first ?? unasked.first?.number ?? hashed, surplus?.shard ?? .max)
+    }
 
     /// Whether to commit the keys now. Each commit makes the job's record permanently larger, so the interval between
     /// commits grows.
@@ -135,6 +147,9 @@ final class CacheLookup {
         let answer: CacheAnswer = try await ask(about: Array(unasked))
         unasked = unasked.dropFirst(max(answer.count, 1))
         difference = difference ?? answer.difference
+        for change in answer.changes { notices.runsAgain(change.shard, because: change.text) }
+        for checkpoint in answer.adopted { notices.continues(checkpoint.shard, from: checkpoint.job) }
+        adopted += answer.adopted
         for (number, batch) in answer.batches.enumerated() {
             writer.add(reused: batch, referring: number == 0 ? answer.referred : [])
             if let first = batch.done.ranges.first { pending.append(first.lowerBound) }
@@ -202,6 +217,10 @@ final class CacheLookup {
             commit.superseded = try await ask(about: keys.prefix(count).map { .init($0.shard, key: $0.key) }).superseded
         }
         if published == 0 { commit.difference = difference ?? "" }
+        // One line stays free for what the cache cannot see.
+        commit.cacheNotices = notices.take(atMost: ScatterJob.cacheNoticeLimit - 1)
+        commit.adopted = Array(adopted.prefix { $0.shard < commit.cacheKeys.endShard })
+        adopted.removeFirst(commit.adopted.count)
         let bytes: [UInt8] = CacheIndex.encode(keys.prefix(count), run: handle.job.run, firstShard: published)
         commit.cacheKeys.blob = try await handle.store(bytes, as: .next)
         try await handle.send(.commit(commit))

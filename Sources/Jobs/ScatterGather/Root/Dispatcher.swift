@@ -137,6 +137,8 @@ final class Dispatcher {
 
     func giveUp(because reason: String) { change { $0.giveUp(because: reason, now: $1) } }
 
+    func keep(hostFiles list: [UInt8]) { writer.add(hostFiles: list) }
+
     func tellStatusSoon() { writer.tellStatusSoon() }
 
     func close() {

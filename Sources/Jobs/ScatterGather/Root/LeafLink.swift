@@ -40,6 +40,7 @@ final class LeafLink {
     func send(_ message: GatherMessage) { channel?.send(message) }
 
     private func received(_ message: GatherMessage) {
+        if case .hostFiles(let list) = message, let dispatcher { return dispatcher.keep(hostFiles: list) }
         dispatcher?.change { $0.received(message, from: id, now: $1) }
     }
 

@@ -13,6 +13,8 @@ final class ResultNotes {
     private var unsent: JobNotes = JobNotes()
     private var doubts: Set<ResultDoubt> = []
     private var hasDiscarded: Bool = false
+    /// That the cache cannot see what a command reads; empty once it has been taken.
+    private var cacheNotice: [String]?
     /// The failed shards with the lowest numbers so far.
     private var labelled: [Int] = []
 
@@ -28,6 +30,9 @@ final class ResultNotes {
     func add(_ head: ShardResult, _ body: ResultBuffer?) {
         let shard = ShardLabel(head.shard, head.label)
         guard head.state == .done else { return head.label.isEmpty ? () : add(failed: shard) }
+        if cacheNotice == nil, let cause = HostFileRecord.Unobserved(inRecord: head.facts.hostFiles) {
+            cacheNotice = [cause.notice(on: head.node)]
+        }
         if !head.facts.leftover.isEmpty, !hasDiscarded {
             hasDiscarded = true
             unsent.warnings.append(
@@ -51,6 +56,8 @@ final class ResultNotes {
         }
         if let doubt = doubt(head, body) { add(doubt.warning(about: "the merge", on: head.node), "") }
     }
+
+    func takeCacheNotice() -> [String] { cacheNotice == nil ? [] : exchange(&cacheNotice, with: []) ?? [] }
 
     /// Call this before the results are committed, so that no successor of this root lacks their notes.
     func send() async throws(CoterieError) {

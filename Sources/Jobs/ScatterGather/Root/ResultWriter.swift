@@ -7,6 +7,7 @@ import Protocol
 import ScatterClient
 import ScatterCore
 import ScatterJobs
+import Security
 import Wire
 
 final class ResultWriter {
@@ -63,6 +64,8 @@ final class ResultWriter {
     private var failure: CoterieError?
     private let hasWork = LoopCondition()
     private lazy var notes: ResultNotes = ResultNotes(handle)
+    /// The lists of the host's files: the digests of all that have come, and those that wait to be stored and committed.
+    private var lists: (known: Set<ContentDigest>, unstored: [[UInt8]], uncommitted: [Blob]) = ([], [], [])
 
     init(_ handle: JobHandle, epoch: Int) {
         (self.handle, self.epoch, loop) = (handle, epoch, handle.loop)
@@ -94,6 +97,12 @@ final class ResultWriter {
         (batch.record.blobs, batch.count, batch.lowest, batch.holders) = (blobs, 1, head.shard, [holder])
         batches.append(batch)
         hasWork.signal()
+    }
+
+    /// A list that later results name. It is committed with them or before.
+    func add(hostFiles list: [UInt8]) {
+        guard let digest = try? ContentHasher.digest(of: list), lists.known.insert(digest).inserted else { return }
+        lists.unstored.append(list)
     }
 
     /// Results from the cache, which the node has stored.
@@ -176,6 +185,10 @@ final class ResultWriter {
             (commit.epoch, commit.position, commit.status) = (epoch, committed.batches, currentStatus)
             commit.batches = stored.map(\.record)
             commit.referred = stored.flatMap(\.referred)
+            if !stored.isEmpty {
+                commit.referred += exchange(&lists.uncommitted, with: [])
+                commit.cacheNotices = notes.takeCacheNotice()
+            }
             commit.failures = Array(stored.flatMap(\.failures).prefix(GatherProgress.failureLimit))
             if isEnded, stored.count == batches.count, await maySucceed() {
                 try await succeed(with: commit)
@@ -225,6 +238,20 @@ final class ResultWriter {
             }
         }
         var (stored, problem): ([Batch], CoterieError?) = ([], nil)
+        // A result without its list is still right. It only cannot be reused until the list follows.
+        let listWrites = (round.isEmpty ? [] : exchange(&lists.unstored, with: [])).map { list in
+            let write = LoopFuture(on: loop) { [handle] () throws(CoterieError) in
+                try await handle.tryToStore(ContentRequest(.put, bytes: list, as: .result))
+            }
+            return (list, write)
+        }
+        for (list, write) in listWrites {
+            if let blob = try? await write.value() {
+                lists.uncommitted.append(blob)
+            } else {
+                lists.unstored.append(list)
+            }
+        }
         for (batch, write) in zip(round, writes) {
             do {
                 try await write.value()

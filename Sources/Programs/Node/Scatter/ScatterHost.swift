@@ -112,9 +112,12 @@ extension Agent {
         guard !stopped else { throw CoterieError(.unavailable, "the node is stopping") }
         if let content = scatter.content { return content }
         let logger = agentLog
-        let settings = ContentHost.Settings(
+        var settings = ContentHost.Settings(
             node: directory.id, name: options.name, directory: directory.contentPath, budget: options.jobStorage,
             socket: directory.socketPath, log: { logger.write(.warning, $0) })
+        if geteuid() != 0, options.sandbox != .none {
+            settings.guestFolders = GuestFolders(sharedDirectories: options.sharedDirectories, homes: pods.homes)
+        }
         let content = try ContentHost(loop: loop, settings: settings, view: contentView, key: broker.key)
         scatter.content = content
         return content

@@ -28,6 +28,9 @@ public struct ShardCheckpoint: TaggedRecord, Sendable {
     var withoutBlobs: ShardCheckpoint {
         var plain: ShardCheckpoint = self
         plain.stored?.blobs = []
+        plain.stored?.hostLists = []
+        plain.stored?.node = ""
+        plain.stored?.writer = nil
         return plain
     }
 }
@@ -64,7 +67,7 @@ public struct JobCheckpoints: TaggedRecord, Sendable {
         return at < shards.count && shards[at].shard == shard ? shards[at] : nil
     }
 
-    var blobs: [Blob] { shards.flatMap { $0.stored?.blobs ?? [] } }
+    var blobs: [Blob] { shards.compactMap(\.stored).flatMap { $0.blobs + $0.hostLists } }
     var storedShards: [Int] { shards.filter { $0.stored != nil }.map(\.shard) }
 
     private var troubled: [ShardCheckpoint] {
@@ -83,6 +86,7 @@ public struct JobCheckpoints: TaggedRecord, Sendable {
         for at in shards.indices {
             guard var stored = shards[at].stored else { continue }
             for part in stored.blobs.indices { change(&stored.blobs[part]) }
+            for part in stored.hostLists.indices { change(&stored.hostLists[part]) }
             shards[at].stored = stored
         }
     }
@@ -118,6 +122,15 @@ public struct JobCheckpoints: TaggedRecord, Sendable {
         {
             lastingWarnings.append("shard \(report.shard) \(warning)")
         }
+    }
+
+    /// A shard that has had an attempt with a checkpoint keeps its own state, which a retry may have dropped on purpose.
+    mutating func adopt(_ adopted: AdoptedCheckpoint) {
+        guard self[adopted.shard] == nil, firstRun == 0 else { return }
+        var file: StoredCheckpoint = adopted.file
+        // No attempt has this id, so every version that the job stores is a later one.
+        (file.version, file.origin) = (CheckpointVersion(run: 0, attempt: 0, serial: 1), 0)
+        shards.insert(ShardCheckpoint(shard: adopted.shard, stored: file), at: position(of: adopted.shard))
     }
 
     mutating func forget(_ done: ShardSet) { if !shards.isEmpty { shards.removeAll { done.contains($0.shard) } } }

@@ -52,6 +52,11 @@ public struct StoredCheckpoint: TaggedRecord, Sendable {
     public var fingerprint: UInt64 = 0
     /// The other fingerprints that the shard has stored, latest last.
     private var earlierFingerprints: [UInt64] = []
+    /// In a job whose cache checks the host's files: those that have led to this version, and the node that has stored it.
+    public var hostLists: [Blob] = []
+    public var node: String = ""
+    /// Set if the version was adopted from another job.
+    public internal(set) var writer: CheckpointWriter?
 
     public init() {}
     public static var absent: StoredCheckpoint { StoredCheckpoint() }
@@ -66,6 +71,9 @@ public struct StoredCheckpoint: TaggedRecord, Sendable {
         field(7, &storedAt)
         field(8, &fingerprint)
         field(9, &earlierFingerprints)
+        field(10, &hostLists)
+        field(11, &node)
+        field(12, &writer)
     }
 
     /// Whether the content is none that the shard had up to the version `stored`.
@@ -80,7 +88,8 @@ public struct StoredCheckpoint: TaggedRecord, Sendable {
     }
 
     var isValid: Bool {
-        blobs.allSatisfy(\.isValid) && bytes <= StoredCheckpoint.byteLimit && permissions <= 0o777
+        (blobs + hostLists).allSatisfy(\.isValid) && node.utf8.count <= Limits.nameBytes
+            && bytes <= StoredCheckpoint.byteLimit && permissions <= 0o777
             && blobs.count <= StoredCheckpoint.byteLimit / Blob.usualBytes
             && blobs.reduce(0) { $0 + $1.size - CheckpointMark.size } == bytes
     }

@@ -18,6 +18,8 @@ final class LeafCheckpoints {
     let pod: String
     let report: Report
     var onStored: (ShardTask, _ isProgress: Bool) -> Void = { _, _ in }
+    /// Set if the cache checks the host's files. Each version then lists those that have led to it.
+    var hostFiles: (watch: HostFileWatch, node: String)?
     /// Each warning costs a commit, so a leaf gives it once.
     fileprivate var warnings: Set<String> = []
     fileprivate let outputWarning: String
@@ -53,6 +55,8 @@ final class CheckpointKeeper {
 
     var onOutdated: () -> Void = {}
     var isShortened: Bool { machine.isShortened }
+    /// The host's files behind the version that was fetched.
+    private(set) var hostFiles: [HostFile] = []
     private let task: ShardTask
     private let leaf: LeafCheckpoints
     private let loop: EventLoop
@@ -152,6 +156,11 @@ final class CheckpointKeeper {
                 _ = try await open(problem: "waits for its checkpoint: \(error)")
             }
             stored?.isFetched = true
+            for blob in version.hostLists {
+                let list: ArraySlice<UInt8>? = try? await leaf.handle.tryToFetch(
+                    BlobPart(blob, offset: 0, count: blob.size))
+                hostFiles += list.flatMap { try? [HostFile](list: Array($0)) } ?? [.unknown]
+            }
         } catch {
             guard error.code == .notFound else { throw error }
             leaf.place.removePartial()
@@ -241,7 +250,10 @@ final class CheckpointKeeper {
             if machine.answered(answer, now: loop.now) { leaf.onStored(task, hasProgressed || !comparesContent) }
         case .upload(let mark):
             guard let file = newest else { return machine.uploaded(.abandoned, now: loop.now) }
-            let upload = CheckpointUpload(file: file, mark: mark, handle: leaf.handle) { [self] in
+            let lists: [[UInt8]] = await leaf.hostFiles?.watch.lists() ?? []
+            let upload = CheckpointUpload(
+                file: file, mark: mark, hostFiles: (lists, leaf.hostFiles?.node ?? ""), handle: leaf.handle
+            ) { [self] in
                 look()
                 return machine.wantsUpload && file.isIntact()
             }

@@ -14,6 +14,7 @@ struct CheckpointUpload {
 
     let file: OpenCheckpoint
     let mark: CheckpointMark
+    let hostFiles: (lists: [[UInt8]], node: String)
     let handle: JobHandle
     let isWanted: () -> Bool
 
@@ -44,6 +45,8 @@ struct CheckpointUpload {
                 }
             }
             while let write = writes.popFirst() { stored.blobs.append(try await write.value()) }
+            for list in hostFiles.lists { stored.hostLists.append(try await store(list)) }
+            stored.node = hostFiles.node
         } catch { return isWanted() ? .failed("\(error)") : .abandoned }
         if handle.job.createdAtLevel >= FeatureLevel.checkpointProgress { stored.fingerprint = fingerprint.value }
         return isWanted() ? .stored(stored) : .abandoned

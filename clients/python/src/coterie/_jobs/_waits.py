@@ -21,6 +21,7 @@ class WaitLog:
         self._avoided: set[str] = set()
         self._has_named_idle = False
         self._checkpoint_subjects: set[str] = set()
+        self._cache_notices = 0
 
     def check(self, read_status: Callable[[], Mapping[str, Any]]) -> None:
         if time.monotonic() - self._checked < self.SECONDS * 0.9:
@@ -39,6 +40,12 @@ class WaitLog:
                 log.warning("coterie: job %s avoids node %s for now: %s", status["id"], unfit["node"], unfit["reason"])
         self._has_named_idle = self._has_named_idle or log_idle_workers(status)
         self.warn_of_checkpoints(status)
+        self.log_cache_notices(status)
+
+    def log_cache_notices(self, status: Mapping[str, Any]) -> None:
+        for notice in status.get("cacheNotices", [])[self._cache_notices :]:
+            self._cache_notices += 1
+            log.warning("coterie: job %s: %s", status["id"], notice)
 
     def warn_of_checkpoints(self, status: Mapping[str, Any]) -> None:
         """Logs each warning once, although it passes from shard to shard and its figures change."""
