@@ -205,6 +205,9 @@ def run(job, project, scratch, environment):
         copy(paths, origin, work)
         if command == job.leaf and not job.has_absolute_paths:
             copy(own_files(job, arguments, variables, project), project, work)
+        for folder in (Path(os.fsdecode(word)).parent for word in arguments if job.is_strict):
+            if not folder.is_absolute() and ".." not in folder.parts and os.path.isdir(work / folder):
+                (out / folder).mkdir(parents=True, exist_ok=True)
         before = stamps(work)
         own = exported if command == job.leaf else {}
         if job.is_strict:
@@ -222,7 +225,11 @@ def run(job, project, scratch, environment):
         if done.returncode not in [0, *options.get("okExit", [])]:
             return done.returncode
         files.update(files_below(out))
-        reference.discarded |= {path for path, stamp in stamps(work).items() if before.get(path) != stamp}
+        written = {path for path, stamp in stamps(work).items() if before.get(path) != stamp}
+        if "inPlace" in options and command == job.leaf:
+            files.update({path: file for path, file in files_below(work).items() if path in written})
+        else:
+            reference.discarded |= written
         return done.stdout
 
     def run_shard(number, stdin, arguments, variables):

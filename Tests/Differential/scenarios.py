@@ -80,9 +80,12 @@ SCENARIOS = {
     "arguments": Job('[[ $1 != b ]] || exit 65; echo "${1^^}"', "args", None, LINES, options={"shell": "bash"}),
     "grid": Job('echo "$WHO $n" > "$COTERIE_OUT/$n"', "grid", {"n": range(1, 3)}, options={"template": TEMPLATE}),
     "files": Job(
-        'mkdir "$COTERIE_OUT/in"; { stat -c "%a %Y" "$1"; cat tool "$1"; } > "$COTERIE_OUT/$1"', "files", ["in/a b", "in/empty"],
+        '{ stat -c "%a %Y" "$1"; cat tool "$1"; } > "$COTERIE_OUT/$1"', "files", ["in/a b", "in/empty"],
         tree=Tree([Entry("in/a b", b"text\n", 0o750), Entry("in/empty"), Entry("tool", b"shipped\n"), Entry(".gitignore", b"in\n")], is_workdir=True),
         options={"merge": 'echo merged > "$COTERIE_OUT/total"'},
+    ),
+    "in-place": Job(
+        'mkdir d; echo $COTERIE_SHARD | tee "d/$COTERIE_SHARD" same > "$COTERIE_OUT/$COTERIE_SHARD"', "index", 2, options={"inPlace": True},
     ),
     "copied-files": Job(
         "cat data/note; rm -r data", "index", 2, tree=Tree([Entry("data/note", b"shipped\n")], is_workdir=True, is_plain=True),

@@ -146,11 +146,11 @@ extension Integration {
                     cluster,
                     #"""
                     mkdir -p runs/mon runs/tue; echo 1 > runs/mon/m.txt; echo 2 > runs/tue/t.txt
-                    fails --retries 0 --files "$PWD/runs/*/*.txt" --leaf 'gzip < "$1" > "$COTERIE_OUT/$1.gz"'
-                    grep -o -m1 'has no folder "mon"' said
+                    fails --retries 0 --files "$PWD/runs/*/*.txt" --leaf 'gzip < "$1" > "$COTERIE_OUT/gz/$1.gz"'
+                    grep -o -m1 'has no folder "gz"' said
                     fails --retries 0 --index 1 --leaf "perl -e 'seek STDOUT, 0, 0 or die \$!'"
                     grep -o -m1 'standard output is a pipe' said
-                    """#, prints: "has no folder \"mon\"\nstandard output is a pipe\n")
+                    """#, prints: "has no folder \"gz\"\nstandard output is a pipe\n")
             }
         }
 

@@ -98,6 +98,10 @@ extension Integration {
                     try await replacing.saveFiles(to: cluster.directory + "/saved")
                 }
                 #expect(try await cluster.shell("cat saved/a saved/a.~shard-0~").stdout == "edited\n3\n")
+                var options: ScatterOptions = ScatterOptions()
+                options.inPlace = true
+                try await client.scatter("gzip \"$1\"", over: .files([input]), options: options).saveFiles()
+                #expect(try await cluster.shell("test ! -e saved/a && zcat saved/a.gz").stdout == "edited\n")
             }
         }
 

@@ -59,3 +59,24 @@ def test_both_files_are_kept_and_the_delivery_fails(new_cluster, how):
                 assert done.returncode != 0 and "this disk takes" in done.stderr, done.stderr
                 assert inodes == "no-inodes" or "did not write" not in done.stderr
                 assert sorted(path.read_text() for path in out.rglob("*") if path.is_file()) == sorted(" ".join(SHARDS).split())
+
+
+def test_a_file_that_is_renamed_in_place_to_another_spelling_stays(new_cluster):
+    """This disk cannot exchange two files either, as a network disk cannot."""
+    isolate_mounts()
+    leaf = 'case $1 in *.JPG) mv "$1" "${1%.*}.jpg";; *) sed -i s/old/new/ "$1";; esac'
+    source = "import coterie, sys; coterie.connect().submit(sys.argv[1], shard_files=['*'], in_place=True).save_files()"
+    with new_cluster(1, http=True) as cluster:
+        client = cluster.client()
+        token = client.json("credential", "create", "--role", "operator")["key"]
+        client.environment |= {"COTERIE_URL": f"http://127.0.0.1:{cluster.nodes[0].http_port}", "COTERIE_TOKEN": token,
+                               "PYTHONPATH": str(REPOSITORY / "clients/python/src")}
+        commands = [*client.program, "scatter", "--in-place", "--files", "*", "--leaf", leaf], [sys.executable, "-c", source, leaf]
+        with folding_disk(cluster.directory, "no-inodes") as out:
+            for number, command in enumerate(commands):
+                (top := cluster.directory / f"disk/{number}").mkdir()
+                for name in ("a.JPG", "b"):
+                    (top / name).write_text("old")
+                done = subprocess.run(command, env=client.environment, cwd=top, capture_output=True, text=True, timeout=TIMEOUT, check=False)
+                assert done.returncode == 1 and "would go with them" in done.stderr, done.stderr
+                assert {path.name: path.read_text() for path in out.with_name(top.name).iterdir()} == {"a.JPG": "old", "b": "new"}

@@ -10,7 +10,7 @@ import sys
 import time
 
 import pytest
-from cluster import REPOSITORY, TIMEOUT, until
+from cluster import REPOSITORY, TIMEOUT, isolate_mounts, until
 
 CLIENTS = ("command", "python")
 NAMES = ("plain", "a b/with space", "a b/deep/it's \"q\"", "-dash", "new\nline", "$x;&", "é", "e\u0301", "other/plain")
@@ -79,6 +79,7 @@ class Folder:
 
 @pytest.fixture
 def folder(new_cluster):
+    isolate_mounts()
     with new_cluster(1, http=True) as cluster:
         yield Folder(cluster)
 
@@ -172,13 +173,18 @@ def test_clashes_and_edits_lose_nothing(folder):
         assert "was edited after its upload" in said
 
 
-def test_linked_folders(folder):
+def test_linked_folders_also_on_another_disk(folder):
     for how in CLIENTS:
-        folder.begin({"../disk" + how + "/a": "x", "real/b": "x"})
-        (folder.top / "photos").symlink_to("../disk" + how)
-        (folder.top / "alias").symlink_to("real")
-        folder.run(how, "photos/*", 'mv "$1" "$1.z"')
-        assert os.listdir(folder.top / "photos") == ["a.z"]
+        (disk := folder.home / how).mkdir()
+        subprocess.run(["mount", "-t", "tmpfs", "none", disk], check=True, timeout=TIMEOUT)
+        try:
+            folder.begin({f"../{how}/a": "x", f"../{how}/a.z": "unseen", "real/b": "x"})
+            (folder.top / "photos").symlink_to(disk)
+            (folder.top / "alias").symlink_to("real")
+            folder.run(how, "photos/?", 'mv "$1" "$1.z"')
+            assert (os.listdir(disk), (disk / "a.z").read_text(), folder.kept) == (["a.z"], "x", {"photos/a.z": "unseen"})
+        finally:
+            subprocess.run(["umount", disk], check=True, timeout=TIMEOUT)
         assert "would go with them" in folder.run(how, "real/*", 'mkdir alias; mv "$1" alias', fails=True)
         assert os.listdir(folder.top / "real") == ["b"]
 
@@ -196,9 +202,20 @@ def test_setups_caches_shipped_files_folders_and_later_stages(folder):
     assert (folder.texts, sorted(os.listdir(folder.top)), os.listdir(folder.top / "in")) == (expected, ["in", "notes", "results", "tool"], [])
     folder.client.run("scatter", "--in-place", "--from", second, "--files", "results/*", "--leaf", 'mv "$1" "$1.z"')
     assert sorted(os.listdir(folder.top / "results")) == ["one.z", "two.z"]
-    # Without the option the same shards have other keys.
-    done = folder.client.attempt("scatter", "--cache", "--files", "tool", "--leaf", "cat")
-    assert "--in-place" in folder.scatter("tool", "cat", "--cache").stderr, done.stderr
+    folder.client.run("scatter", "--cache", "--files", "tool", "--leaf", "cat")
+    assert "--in-place" in folder.scatter("tool", "cat", "--cache").stderr
+    assert "below one folder" in folder.scatter("tool", "true", "--files", str(folder.top / "results/*"), code=2).stderr
+
+
+def test_a_large_project_returns_only_what_has_changed(folder):
+    """The leaf works in an overlay, or with `--copy-files` in a copy, which it soon watches instead of comparing it."""
+    for options in ((), ("--copy-files",)):
+        files = {f"lib/{number % 7}/{number}": "x" for number in range(1_200)} | {f"src/{number}": "x" for number in range(30)}
+        folder.begin(files)
+        leaf = f'n=${{1#src/}}; printf y >> lib/$((n % 7))/$n; {DOUBLE}; mv "$1" "$1.z"; rm lib/0/700'
+        assert folder.scatter("src/*", leaf, "--workdir=.", "--parallel=1", *options).stderr == ""
+        changed = {f"lib/{number % 7}/{number}": "xy" for number in range(30)} | {f"src/{number}.z": "xx" for number in range(30)}
+        assert folder.texts == {name: text for name, text in files.items() if name.startswith("lib")} | changed
 
 
 def test_out_has_the_folders_of_the_argument_and_spares_equal_files(folder):

@@ -37,9 +37,7 @@ struct FailureAdvice {
             return lines
         }
         if let folder = missingFolder(in: said) {
-            lines.append(
-                "$COTERIE_OUT has no folder \(folder.debugDescription); create it with mkdir -p, "
-                    + "or drop the folders of $1 with \"${1##*/}\"")
+            lines.append("$COTERIE_OUT has no folder \(folder.debugDescription); create it with mkdir -p")
         } else if let returnedPaths,
             ["no such file", "cannot open", "does not exist"].contains(where: said.lowercased().contains)
         {

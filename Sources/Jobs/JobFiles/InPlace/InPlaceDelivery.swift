@@ -222,7 +222,8 @@ package final class InPlaceDelivery: @unchecked Sendable {
         }
         for input in taken { try input.swap.take() }
         // Through a link, or on a disk that ignores case, a result can be the input itself.
-        if let result = results.first(where: { fileStatus($0) == nil }) {
+        let likenesses: Set<String> = Set(taken.map { Respellings.likeness($0.swap.path.pathComponents()) })
+        if let result = results.first(where: { isGone($0, besideInputsLike: likenesses) }) {
             for input in taken where !input.swap.putBack() { try replaced.keep(input.swap, as: input.path) }
             return "the inputs of \(shard.name) are not deleted, because \(result.debugDescription) would go with them"
         }
@@ -230,6 +231,14 @@ package final class InPlaceDelivery: @unchecked Sendable {
         // A folder stays if it has files that the shard has not seen.
         for (path, fingerprint) in deletions where fingerprint == Fingerprint.folder { rmdir(root + path) }
         return problem
+    }
+
+    /// The kernel may remember a spelling of a file that has gone under another one, so the folder's list decides then.
+    private func isGone(_ path: String, besideInputsLike likenesses: Set<String>) -> Bool {
+        let names: [String] = path.pathComponents()
+        guard likenesses.contains(Respellings.likeness(names)) else { return fileStatus(path) == nil }
+        let entries: [DirectoryEntry] = DirectoryEntry.all(in: "/" + names.dropLast().joined(separator: "/")) ?? []
+        return !entries.contains { $0.bytes.elementsEqual(names[names.count - 1].utf8) }
     }
 
     private func shown(_ path: String) -> String { (root + path).debugDescription }

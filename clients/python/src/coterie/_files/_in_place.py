@@ -20,7 +20,7 @@ from .._errors import CoterieError
 from ._archive import StrPath
 from ._output import OutputFolder
 from ._place_records import Delivered, DeliveredFiles, PlaceRecord, text_digest
-from ._places import clash_error, is_real_folder
+from ._places import clash_error, is_real_folder, likeness
 from ._replacing import set_access
 from ._swap import FOLDER, Swap, fingerprint, move, sync
 from ._uploads import Uploads
@@ -64,6 +64,11 @@ def _is_unchanged(path: Path, old: os.stat_result | None) -> bool:
 def _has(path: Path, content: str | None, wanted: str) -> bool:
     """A shard gets the file behind a link that matches its pattern."""
     return content == wanted or path.is_symlink() and fingerprint(path, follow=True) == wanted
+
+
+def _is_gone(path: Path, likenesses: Container[str]) -> bool:
+    """The system may remember a spelling of a file that has gone under another one, so the folder's list decides then."""
+    return path.name not in os.listdir(path.parent) if likeness(path) in likenesses else not os.path.lexists(path)
 
 
 def _mode(returned: int, given: _Given | None, old: os.stat_result) -> int:
@@ -212,7 +217,8 @@ class InPlaceFolder:
         for swap, _, _ in taken:
             swap.path.rename(swap.held)
         # Through a link, or on a disk that ignores case, a result can be the input itself.
-        if lost := next(itertools.filterfalse(os.path.lexists, results), None):
+        likenesses = {likeness(swap.path) for swap, _, _ in taken}
+        if lost := next((path for path in results if _is_gone(path, likenesses)), None):
             self._problems.append(f"the inputs of {_owner(shard)} are not deleted, because {lost} would go with them")
         for swap, name, old in taken:
             if not lost or not swap.put_back():

@@ -33,7 +33,7 @@ def is_real_folder(path: Path) -> bool:
     return bool((status := _status(path)) and stat.S_ISDIR(status.st_mode) and getattr(status, "st_reparse_tag", 0) != _JUNCTION)
 
 
-def _likeness(path: Path) -> str:
+def likeness(path: Path) -> str:
     """Equal for paths that a disk may take for one."""
     return "/".join(unicodedata.normalize("NFD", part.upper().casefold()).rstrip(". ") for part in path.parts)
 
@@ -67,7 +67,7 @@ class Places:
                 place.mkdir(parents=True, exist_ok=True)
             if part not in self._places:
                 self._places[part] = place
-                self._by_likeness.setdefault(_likeness(place), []).append(_Installed(place, owner))
+                self._by_likeness.setdefault(likeness(place), []).append(_Installed(place, owner))
                 self.problems += filter(None, [problem])
                 if is_made:
                     self.note(place, owner)
@@ -105,7 +105,7 @@ class Places:
         if known and (now := _status(known.path)) and os.path.samestat(now, status):
             return known
         # Some disks give each spelling an inode number of its own, or have none.
-        return next((other for other in self._by_likeness.get(_likeness(path), []) if self._takes_for_one(other.path, path)), None)
+        return next((other for other in self._by_likeness.get(likeness(path), []) if self._takes_for_one(other.path, path)), None)
 
     def _takes_for_one(self, first: Path, second: Path) -> bool:
         if str(first) == str(second):
