@@ -135,7 +135,7 @@ let jobs = inFolder(
             name: "ScatterClient",
             dependencies: [
                 "Model", "Wire", "Security", "EventLoop", "Scheduling", "ScatterJobs", "Protocol", "Client",
-                "ScatterCore", "JobFiles",
+                "Transport", "ScatterCore", "JobFiles",
             ]),
         .target(
             name: "JobStores",

@@ -213,7 +213,9 @@ final class JobFollower {
             say("they continue from their checkpoints; if those are the cause, add --checkpoints drop")
         }
         guard hasSourceData || handle.job.spec.shardsAreFiles else { return }
-        let remedy: String = hasSourceData ? ScatterJobMachine.rerunAdvice : "submit the job again"
+        // The same command would be applied once more to the files that it has changed.
+        let again: String = handle.job.spec.inPlace ? "submit a job for that file alone" : "submit the job again"
+        let remedy: String = hasSourceData ? ScatterJobMachine.rerunAdvice : again
         say("a retry uses the stored input; if you correct an input file, \(remedy) instead")
     }
 
