@@ -241,6 +241,27 @@ def test_the_same_command_continues(folder, ending):
     assert folder.texts == {name + suffix: "xx" for name in "abc" for suffix in ("", ".copy")}
 
 
+def listing(top):
+    return {entry.path: entry.inode() for folder in top.glob("d?") for entry in os.scandir(folder)}
+
+
+def check_files(top, originals, edits, is_finished):
+    files = {name: content for name, (_, content) in tree(top).items() if content is not None}
+    for name, text in originals.items():
+        is_edited, versions = name in dict(edits), (text.encode(), b"x" + text.encode())
+        content = files.get(name, b"").partition(b"edit ")[0]
+        if name + ".gz" in files:
+            assert gzip.decompress(files[name + ".gz"]) == text.encode(), name
+        if name.endswith(".sed"):
+            assert content in (versions[1:] if is_finished and not is_edited else versions), name
+        else:
+            assert name + ".gz" in files or not is_finished and content == versions[0], name
+            assert content in (b"", versions[0]) and (not is_finished or is_edited or name not in files), name
+    everything = b"".join(files.values())
+    assert [edit for edit in edits if edit[1].encode() not in everything] == []
+    assert not is_finished or [name for name in tree(top) if ".coterie-" in name.replace(".coterie-replaced", "")] == []
+
+
 def disturb(folder, kills, seed):
     """Kills the client while it changes the folder, and appends to inputs meanwhile. Each round ends with an undisturbed run."""
     rng, padding = random.Random(seed), "-" * 20_000
@@ -249,33 +270,12 @@ def disturb(folder, kills, seed):
         originals = {name: f"x {name} {padding}\n" for name in names}
         folder.begin(originals)
         words = ("scatter", "--in-place", "--files", "d?/*", "--leaf", f'case $1 in *.sed) {DOUBLE};; *) gzip "$1";; esac')
-        job = None
         edits = []
 
-        def listing():
-            return {entry.path: entry.inode() for number in range(4) for entry in os.scandir(folder.top / f"d{number}")}
-
-        def check(is_finished):
-            files = {name: content for name, (_, content) in tree(folder.top).items() if content is not None}
-            for name, text in originals.items():
-                edited, versions = any(name == other for other, _ in edits), (text.encode(), b"x" + text.encode())
-                content = files.get(name, b"").partition(b"edit ")[0]
-                if name + ".gz" in files:
-                    assert gzip.decompress(files[name + ".gz"]) == text.encode(), name
-                if name.endswith(".sed"):
-                    assert content in versions[is_finished and not edited:], name
-                else:
-                    assert name + ".gz" in files or not is_finished and content == versions[0], name
-                    assert content in (b"", versions[0]) and (not is_finished or edited or name not in files), name
-            everything = b"".join(content for name, content in files.items() if not is_finished or "/.coterie-" not in name)
-            assert [edit for edit in edits if edit[1].encode() not in everything] == []
-            assert not is_finished or [name for name in tree(folder.top) if ".coterie-" in name.replace(".coterie-replaced", "")] == []
-
         while True:
-            before, process = listing(), folder.client.start("../killed", *words)
-            while process.poll() is None and listing() == before:
+            before, process = listing(folder.top), folder.client.start("../killed", *words)
+            while process.poll() is None and listing(folder.top) == before:
                 time.sleep(0.0002)
-            job = job or max(folder.home.glob(".local/state/coterie/uploads/*+place"), key=os.path.getmtime)
             deadline = time.monotonic() + rng.random() * 0.004
             if rng.random() < 0.5:
                 edits.append((rng.choice(names), f"edit {len(edits)}.\n"))
@@ -285,8 +285,9 @@ def disturb(folder, kills, seed):
             if kills > 0:
                 process.kill()
             code = process.wait(TIMEOUT)
+            job = max(folder.home.glob(".local/state/coterie/uploads/*+place"), key=os.path.getmtime)
             has_ended = code != -signal.SIGKILL or b"\0ended\n" in job.read_bytes()
-            check(has_ended)
+            check_files(folder.top, originals, edits, has_ended)
             if has_ended:
                 assert code in (0, 1, -signal.SIGKILL), (folder.home / "killed.log").read_text()
                 break

@@ -63,7 +63,7 @@ def _are_equal(old: Path, new: Path) -> bool:
 
 class Replacer:
     def __init__(self, inputs: Uploads, *, spares_equal_files: bool = False) -> None:
-        """With `spares_equal_files`, a file that already has the content keeps its inode and time, so that make and backups see no change."""
+        """With `spares_equal_files`, a file that has the content keeps its inode and time, so that make sees no change."""
         self.inputs, self._spares_equal_files = inputs, spares_equal_files
         #: A sentence for each file that was saved beside an edited input.
         self.problems: list[str] = []
