@@ -370,7 +370,7 @@ HEADINGS = [
     ),
     Heading("Failures", ("retries", "checkpoint", "okExit", "failFast", "minSuccess", "shardTimeout", "deadline", "hedge", "propagate")),
     Heading("Resources", ("parallel", "cpus", "memory", "gpus", "on")),
-    Heading("Job", ("name", "detach", "after")),
+    Heading("Job", ("name", "detach", "--dry-run", "after")),
 ]
 
 #: The properties of `ScatterGatherSpec` that are not a copy of one option.

@@ -25,6 +25,7 @@ COMMANDS = {
         "answers": ("bench.answers", "what the check of answers costs standing services, stream workers and stream leaves"),
         "engine": ("bench.engine", "the time of jobs on large hosts, on slow links and beside other users"),
         "chains": ("bench.chains", "what chains, reruns, kept jobs and edited projects cost"),
+        "reruns": ("bench.reruns", "reruns of unchanged input, beside tiny input and Snakemake"),
         "latency": ("bench.latency", "small jobs, chains, Python calls and queue cycles with 1 ms links and 5 ms syncs"),
         "scale-out": ("bench.scale_out", "the efficiency of a scatter job on 1 to 12 hosts, beside xargs"),
         "workers": ("bench.workers", "what 10, 30 and 60 worker nodes cost the leader"),

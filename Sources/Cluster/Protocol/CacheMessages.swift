@@ -1,5 +1,5 @@
-// A lookup in the result cache, which the root pod of a scatter job sends to its node. The node finds the cached
-// results and adds them to the job, so no pod sees the data or the keys of another job.
+// A lookup in the result cache, which the root pod or the client of a scatter job sends to its node. The node finds the
+// cached results and adds them to the job, so no pod sees the data or the keys of another job.
 import Model
 import ScatterJobs
 import Wire
@@ -39,6 +39,8 @@ public struct CacheRequest: TaggedRecord, Sendable {
     public var earlierKeysFrom: Int?
     /// With ``earlierKeysFrom``: the revision of the job's record that the root has. The node compares no older one.
     public var revision: Int = 0
+    /// The job's owner asks before it uploads the input. Only ``context`` and ``shards`` count.
+    public var isFromClient: Bool = false
 
     public init() {}
     public static var absent: CacheRequest { CacheRequest() }
@@ -50,6 +52,7 @@ public struct CacheRequest: TaggedRecord, Sendable {
         field(4, &wantsDifference)
         field(5, &earlierKeysFrom)
         field(6, &revision)
+        field(7, &isFromClient)
     }
 }
 
@@ -84,6 +87,11 @@ public struct CacheAnswer: TaggedRecord, Sendable {
     /// ``count`` shards.
     public var context: ContentDigest = .absent
     public var earlier: [CacheRequest.Shard] = []
+    /// The answer to a client that names no shards: whether the owner has other jobs with this recipe.
+    public var hasPeers: Bool = false
+    /// The answer to a ``JobPreview``: the shards with a result, and the other shards whose keys an earlier job has.
+    public var hits: ShardSet = ShardSet()
+    public var known: ShardSet = ShardSet()
     public var changes: [CacheChange] = []
     /// For shards without a result. The job has their files already, so the root only needs to commit them.
     public var adopted: [AdoptedCheckpoint] = []
@@ -99,6 +107,9 @@ public struct CacheAnswer: TaggedRecord, Sendable {
         field(5, &difference)
         field(6, &context)
         field(7, &earlier)
+        field(8, &hasPeers)
+        field(9, &hits)
+        field(10, &known)
         field(50, &changes)
         field(51, &adopted)
     }

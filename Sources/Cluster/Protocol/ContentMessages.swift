@@ -88,14 +88,15 @@ public struct ContentRequest: TaggedRecord, Sendable {
         /// Only between nodes: reports that a `put` of the size of `blob` has found too few nodes
         /// with room. If that write can never fit, the answer says why.
         case makeRoom
-        /// Only from a job's root pod: looks up results in the cache. `bytes` contains a ``CacheRequest``.
+        /// From a job's root pod or owner: looks up results in the cache. `bytes` contains a ``CacheRequest``.
         case lookUp
         /// Only from a root: answers with the record of the job `source` as a ``ScatterJobUpdate``. The answer leaves
         /// out the first `count` parts of the job's input and its first `offset` batches of results.
         case record
         /// Between nodes: adds blobs of the job `source` to this job, without transferring them.
         /// `bytes` lists their digests. Answers with one byte for each digest. A root may send it too, and
-        /// gets the blobs with their holders.
+        /// gets the blobs with their holders. So does the job's owner, whose request has no `source` and
+        /// takes the blobs from any of its jobs.
         case link
         /// Between nodes: answers with the byte ranges of blobs that `bytes` lists, as far as
         /// their data is intact. A client may send it too, and gets all the bytes or an error.

@@ -89,6 +89,19 @@ public final class StoreThread<Store: ReplicaStore> {
         }
     }
 
+    /// Like ``ask(_:on:then:)``, for a `body` that waits.
+    public func ask<Answer: Sendable>(
+        awaiting body: @escaping @Sendable (Store) async -> Answer, on loop: EventLoop, then: @escaping (Answer) -> Void
+    ) {
+        let reply: Reply<Answer> = Reply(loop: loop, take: then)
+        post { [inside] store in
+            inside.loop.spawn {
+                let answer: Answer = await body(store)
+                reply.loop.post { reply.take(answer) }
+            }
+        }
+    }
+
     /// Takes over the stream of a client whose permission has been checked. Closes it if that would exceed the client's quota.
     public func serve(_ link: FrameLink, session: @escaping @Sendable (Store) -> Store.Session) {
         guard let detached = link.becomeRaw().stream.detach() else { return }

@@ -9,6 +9,7 @@ package final class InputSource: @unchecked Sendable {
     private let name: String
     private let descriptor: Int32
     private let ownsDescriptor: Bool
+    package let decompresses: Bool
     private var mustDetect: Bool
     private var decompression: Decompression?
     /// Bytes that were read from the descriptor and not used yet.
@@ -19,11 +20,16 @@ package final class InputSource: @unchecked Sendable {
     package private(set) var compression: Compression?
 
     /// - Parameter decompress: whether to decompress the input if its first bytes are those of a compressed format.
-    package init(path: String, decompress: Bool) throws(CoterieError) {
+    package convenience init(path: String, decompress: Bool) throws(CoterieError) {
         // Standard input cannot be opened by name if it is a socket or another user's pipe.
         let descriptor: Int32 = path == "/dev/stdin" ? fcntl(0, F_DUPFD_CLOEXEC, 3) : open(path, O_RDONLY | O_CLOEXEC)
         guard descriptor >= 0 else { throw cannotRead(path) }
-        (name, self.descriptor, ownsDescriptor, mustDetect, pending) = (path, descriptor, true, decompress, [])
+        self.init(owning: descriptor, name: path, decompress: decompress)
+    }
+
+    private init(owning descriptor: Int32, name: String, decompress: Bool) {
+        (self.name, self.descriptor, ownsDescriptor, mustDetect, pending) = (name, descriptor, true, decompress, [])
+        decompresses = decompress
     }
 
     /// - Parameters:
@@ -34,6 +40,7 @@ package final class InputSource: @unchecked Sendable {
         (self.name, self.descriptor, ownsDescriptor, mustDetect, pending) = (
             name, descriptor, false, decompress, begun[...]
         )
+        decompresses = decompress
     }
 
     /// Input that is in memory.
@@ -49,6 +56,34 @@ package final class InputSource: @unchecked Sendable {
         let path: String? = ownsDescriptor && name != "/dev/stdin" ? name : realPath("/proc/self/fd/\(descriptor)")
         return path.flatMap { fileStatus($0, followingLinks: true)?.kind == S_IFREG ? $0 : nil }
     }
+
+    var status: stat? {
+        var info = stat()
+        return fstat(descriptor, &info) == 0 ? info : nil
+    }
+
+    /// Whether the input is the whole of a regular file, and nothing has been read yet.
+    package var isUnreadFile: Bool { status?.kind == S_IFREG && pending.isEmpty && lseek(descriptor, 0, SEEK_CUR) == 0 }
+
+    /// The same file from its beginning, even if its path has meanwhile been given to another.
+    package func reopened() -> InputSource? {
+        let other: Int32 = open("/proc/self/fd/\(descriptor)", O_RDONLY | O_CLOEXEC)
+        return other < 0 ? nil : InputSource(owning: other, name: name, decompress: decompresses)
+    }
+
+    /// Passes over bytes of a regular file. Compressed ones must be read for that.
+    package func skip(_ count: Int) throws(CoterieError) {
+        var left: Int = count
+        while left > 0, mustDetect || decompression != nil || !pending.isEmpty {
+            let piece: [UInt8] = try read(limit: min(left, 1 << 20))
+            guard !piece.isEmpty else { return }
+            left -= piece.count
+        }
+        guard left == 0 || lseek(descriptor, off_t(left), SEEK_CUR) >= 0 else { throw cannotRead(name) }
+    }
+
+    /// A shell may share the position of a file that is standard input.
+    package func leaveAtEnd() { lseek(descriptor, 0, SEEK_END) }
 
     /// Up to `limit` bytes, as soon as there are any. Empty at the end.
     package func read(limit: Int = 256 << 10) throws(CoterieError) -> [UInt8] {

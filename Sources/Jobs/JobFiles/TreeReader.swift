@@ -22,12 +22,15 @@ package final class TreeReader: @unchecked Sendable {
     private var filePath = ""
     private var left: UInt64 = 0
     private var padding = 0
+    private var hasEnd: Bool = true
     private var isOver = false
     private var failure: CoterieError?
     package private(set) var leftOut = 0
 
     /// An archive of exactly these files. It is an error if one cannot be read.
-    package init(_ files: [TreeFile]) {
+    /// - Parameter hasEnd: false for a part of an archive that is not the last.
+    package init(_ files: [TreeFile], hasEnd: Bool = true) {
+        self.hasEnd = hasEnd
         pending = files.reversed().map(Item.listed)
         onLeftOut = nil
     }
@@ -54,7 +57,7 @@ package final class TreeReader: @unchecked Sendable {
             case .unknown(let path, let name): bytes += begin(path, name)
             case nil:
                 isOver = true
-                bytes += TarEntry.end
+                if hasEnd { bytes += TarEntry.end }
             }
         }
         if let failure { throw failure }

@@ -112,20 +112,7 @@ package struct UploadedFiles: Sendable {
         try? makeDirectory(folder, mode: 0o700)
         guard (try? writeFileDurably(folder + "/" + name, bytes, mode: 0o600)) != nil else { return }
         file = folder + "/" + name
-        let names: [String] = directoryEntries(folder)
-        // A home may be the project that a job ships.
-        if !names.contains(".gitignore") {
-            try? writeFileDurably(folder + "/.gitignore", Array("*\n".utf8), mode: 0o600)
-        }
-        let others: [(name: String, info: stat)] = names.filter { $0 != name && !$0.hasPrefix(".") }
-            .compactMap { name in fileStatus(folder + "/" + name).map { (name, $0) } }
-        var total: Int = 0
-        for (number, other) in others.sorted(by: { $0.info.modified > $1.info.modified }).enumerated() {
-            total += Int(other.info.st_size)
-            if number >= UploadedFiles.keptRecords || total > UploadedFiles.keptBytes {
-                unlink(folder + "/" + other.name)
-            }
-        }
+        tidyStateFolder(folder, sparing: name, files: UploadedFiles.keptRecords, bytes: UploadedFiles.keptBytes)
     }
 
     /// Takes the present state of these files as the one that may be replaced, also in the stored record.

@@ -357,16 +357,21 @@ final class ContentDisk {
 
     /// Hard-links committed blobs of another job into this job durably, without reading them. Returns for each digest
     /// whether this job now has the blob.
+    /// - Parameter source: 0 for any job of the owner.
     func link(_ digests: [ContentDigest], from source: UInt64, to key: UInt64, owner: String) async -> [Bool] {
-        let new: [ContentDigest: StoredBlob] = digests.reduce(into: [:]) { new, digest in
-            if files[key]?[digest.digits] == nil { new[digest] = files[source]?[digest.digits]?.blob }
+        var new: [ContentDigest: StoredBlob] = [:]
+        var stores: [ContentDigest: ContentStore] = [:]
+        for digest in digests where files[key]?[digest.digits] == nil {
+            guard let lender = source == 0 ? jobsByName[digest.digits]?.first(where: { owners[$0] == owner }) : source,
+                let blob = files[lender]?[digest.digits]?.blob
+            else { continue }
+            (new[digest], stores[digest]) = (blob, store(lender))
         }
         if !new.isEmpty {
-            let from: ContentStore = store(source)
             let to: ContentStore = store(key)
             let top: String = directory
-            let linked: [ContentDigest] = await loop.blocking { [wanted = Array(new.keys)] in
-                let linked: [ContentDigest] = wanted.filter { (try? to.link($0, from: from)) != nil }
+            let linked: [ContentDigest] = await loop.blocking { [stores] in
+                let linked: [ContentDigest] = stores.compactMap { (try? to.link($0, from: $1)) == nil ? nil : $0 }
                 guard [to.directory, top].allSatisfy({ (try? ContentStore.sync($0)) != nil }) else {
                     for digest in linked { to.remove(digest.digits) }
                     return []
@@ -401,10 +406,13 @@ final class ContentDisk {
     }
 
     private func readPieces(of blob: StoredBlob) async {
-        guard blob.size >= ContentPiece.smallestBytes, let key = blob.jobs.first else { return }
-        let path: String = listPath(of: blob, key: key)
+        guard blob.size >= ContentPiece.smallestBytes else { return }
+        // A job that has linked the blob without reading it has no list.
+        let paths: [String] = blob.jobs.map { listPath(of: blob, key: $0) }
         let pieces: [ContentPiece]? = await loop.blocking {
-            try? [ContentPiece](encoded: readFile(path, limit: Blob.largestBytes))
+            paths.first { access($0, F_OK) == 0 }.flatMap {
+                try? [ContentPiece](encoded: readFile($0, limit: Blob.largestBytes))
+            }
         }
         index.add(pieces ?? [], of: blob)
     }

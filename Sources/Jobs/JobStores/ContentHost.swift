@@ -69,6 +69,17 @@ package final class ContentHost {
         thread.ask({ $0.controller.blocker }, on: loop, then: then)
     }
 
+    package func preview(
+        _ preview: JobPreview, on loop: EventLoop, then: @escaping (Result<JobPreview.Answer, CoterieError>) -> Void
+    ) {
+        thread.ask(
+            awaiting: { store -> Result<JobPreview.Answer, CoterieError> in
+                do throws(CoterieError) { return .success(try await store.cache.answer(preview)) } catch {
+                    return .failure(error)
+                }
+            }, on: loop, then: then)
+    }
+
     package func stop() { thread.stop() }
 }
 

@@ -42,6 +42,23 @@ extension ContentCopies {
         return OfferAnswer(known: known.contains(true) ? known : [])
     }
 
+    /// Links blobs of the owner's other jobs into the job, without reading them. Damage shows when a blob is read. The result
+    /// has no sizes, and omits the blobs that fewer than `copies` nodes have.
+    func adopt(_ digests: [ContentDigest], copies: Int, for job: Job) async -> [Blob] {
+        var blobs: [Blob] = digests.map { Blob(digest: $0, size: 0, holders: []) }
+        let request = ContentRequest(.link, bytes: digests.encoded)
+        let calls = askEach(searched, on: loop) { id throws(CoterieError) in
+            try await self.send(request, to: id, for: job)
+        }
+        for (id, call) in calls where blobs.contains(where: { $0.holders.count < copies }) {
+            for (number, isThere) in zip(blobs.indices, (try? await call.value()) ?? [])
+            where isThere == 1 && blobs[number].holders.count < copies {
+                blobs[number].holders.append(id)
+            }
+        }
+        return blobs.filter { $0.holders.count == copies }
+    }
+
     /// The bytes of the pieces, one after another. Throws `notFound` if one is gone.
     func recall(_ pieces: [ContentPiece], for job: Job) async throws(CoterieError) -> [UInt8] {
         let gone = CoterieError(.notFound, "a piece of earlier data is no longer stored", hint: "send its bytes")

@@ -100,11 +100,16 @@ final class ContentSession: StoreSession {
             try await copies.locate(request, of: record)
             return Payload()
         case .lookUp:
-            try requireRoot(of: record)
-            guard let lookup = try? CacheRequest(encoded: request.bytes) else {
-                throw CoterieError(.badInput, "malformed question to the cache")
+            let lookup: CacheRequest? = try? CacheRequest(encoded: request.bytes)
+            if let lookup, lookup.isFromClient {
+                guard mayReuse else { throw notOwner }
+                return Payload(try await cache.answer(client: lookup, for: record).encoded)
             }
+            try requireRoot(of: record)
+            guard let lookup else { throw CoterieError(.badInput, "malformed question to the cache") }
             return Payload(try await cache.answer(lookup, for: record).encoded)
+        case .link where mayReuse:
+            return Payload(await copies.adopt(try request.digests(), copies: count, for: owner).encoded)
         case .record, .outline: throw CoterieError(.badInput, "the request names no source")
         case .makeRoom, .room, .confirm: throw CoterieError(.notAllowed, "only nodes ask each other to make room")
         case .link, .hostFiles: throw CoterieError(.notAllowed, "only nodes ask each other for reused results")

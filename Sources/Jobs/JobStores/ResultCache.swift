@@ -43,7 +43,7 @@ final class ResultCache {
     private static let earlierKeyLimit: Int = 4_096
     private static let recentHolders: Int = 4
 
-    private let copies: ContentCopies
+    let copies: ContentCopies
     private var indexes: [String: CacheIndex] = [:]
     /// The reusable results in the first blob of each batch that was read, by the blob's digest and then by shard.
     private var heads: [ContentDigest: [Int: ResultReference]] = [:]
@@ -66,7 +66,10 @@ final class ResultCache {
         indexes = indexes.filter { $0.value.bytes <= ResultCache.keptIndexBytes }
     }
 
-    func answer(_ request: CacheRequest, for job: ScatterJob) async throws(CoterieError) -> CacheAnswer {
+    /// - Parameter isPreview: the job does not exist, and the answer only names the hits.
+    func answer(_ request: CacheRequest, for job: ScatterJob, isPreview: Bool = false) async throws(CoterieError)
+        -> CacheAnswer
+    {
         guard job.epoch == request.epoch else {
             throw CoterieError(.unavailable, "this node knows another root of gather \(job.id)")
         }
@@ -86,7 +89,8 @@ final class ResultCache {
             answer.superseded = await index(of: job.owner, reading: peers).superseded(by: keys, among: peers)
             return answer
         }
-        let refers: Bool = job.inputEnded || job.referred.bytes < copies.disk.budget / ResultCache.streamParts
+        let refers: Bool =
+            job.inputEnded || request.isFromClient || job.referred.bytes < copies.disk.budget / ResultCache.streamParts
         var peers: [ScatterJob] = []
         func search(_ holders: [CachedJob]) async throws(CoterieError) -> (hits: [Hit], count: Int) {
             peers = jobs.cachePeers(of: job, context: request.context, among: holders)
@@ -107,12 +111,18 @@ final class ResultCache {
             if !older.isEmpty { found = try await search(candidates.filter { all.contains($0.key) }) }
         }
         answer.count = found.count
+        guard !isPreview else {
+            answer.hits = ShardSet(found.hits.map(\.reference.head.shard))
+            let isKnown: [Bool] = indexes[job.owner]?.knows(keys, among: peers) ?? []
+            answer.known = ShardSet(zip(request.shards, isKnown).filter(\.1).map(\.0.number))
+            return answer
+        }
         if refers {
             try await refer(to: found.hits, from: job, in: &answer)
         } else {
             answer.batches = try await copy(found.hits, to: job)
         }
-        if job.spec.checkpoint != nil, job.rules == .checked {
+        if job.spec.checkpoint != nil, job.rules == .checked, !request.isFromClient {
             let hit: Set<Int> = Set(found.hits.map(\.reference.head.shard))
             let missed: [CacheRequest.Shard] = request.shards.prefix(found.count).filter { !hit.contains($0.number) }
             let offers: [CheckpointOffer?] = indexes[job.owner]?.checkpoints(of: missed.map(\.key), among: peers) ?? []
@@ -120,7 +130,7 @@ final class ResultCache {
                 zip(missed, offers).compactMap { shard, offer in offer.map { (shard.number, $0) } }, into: &answer)
         }
         if request.wantsDifference, answer.batches.isEmpty, answer.changes.isEmpty, answer.adopted.isEmpty {
-            let isKnown: Bool = indexes[job.owner]?.knowsAny(of: keys, among: peers) ?? false
+            let isKnown: Bool = indexes[job.owner]?.knows(keys, among: peers).contains(true) ?? false
             answer.difference = await copies.difference(of: job, context: request.context, hasKnownKey: isKnown)
         }
         return answer
@@ -140,6 +150,8 @@ final class ResultCache {
             hasContext = true
             answer.context = context
             let end: Int = min(job.equalShardCount(with: peer), peer.done.end)
+            // A root reads the keys of held results from the input.
+            if job.done.contains(first) { break }
             guard first < end else { continue }
             let shards: [CacheRequest.Shard] = await keys(of: peer, in: first..<end)
             guard !shards.isEmpty else { continue }

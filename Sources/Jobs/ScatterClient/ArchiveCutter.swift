@@ -18,10 +18,25 @@ struct ArchiveCutter {
     private var cutter: PieceCutter = PieceCutter(.archive)
     /// The bytes that have not been put into a blob yet.
     private var bytes: [UInt8] = []
-    private var blobCount: Int = 0
+    private var blobCount: Int
     private var isInLargeFile: Bool = false
     private var stretchStart: Int = 0
     private var lastEntry: (start: Int, isLarge: Bool) = (0, false)
+
+    /// A cutter that begins with a stretch makes the blobs that it would make in the whole archive.
+    /// - Parameter blobCount: the number of blobs before this one's first.
+    init(after blobCount: Int = 0) { self.blobCount = blobCount }
+
+    /// The entries of each stretch.
+    static func stretches(of entries: [TarEntry]) -> [Range<Int>] {
+        var cutter = ArchiveCutter()
+        var (starts, position): ([Int], Int) = ([], 0)
+        for (number, entry) in entries.enumerated() {
+            if cutter.begin(entry, at: position) || number == 0 { starts.append(number) }
+            position += entry.header.count + entry.paddedBytes
+        }
+        return zip(starts, starts.dropFirst() + [entries.count]).map { $0..<$1 }
+    }
 
     /// Consumes a prefix of `input`, and returns the blobs that these bytes complete.
     mutating func take(_ input: inout ArraySlice<UInt8>) -> [OutgoingBlob] {
@@ -30,14 +45,7 @@ struct ArchiveCutter {
         input = input.dropFirst(count)
         guard cutter.isAtBoundary else { return [] }
         var blobs: [OutgoingBlob] = []
-        if let (entry, start) = cutter.begun {
-            let isLarge: Bool = cutter.restOfFile >= Blob.largestBytes
-            if beginsStretch(entry, at: start, isLarge: isLarge) {
-                stretchStart = start
-                blobs += seal(upTo: start)
-            }
-            lastEntry = (start, isLarge)
-        }
+        if let (entry, start) = cutter.begun, begin(entry, at: start) { blobs += seal(upTo: start) }
         let wasInLargeFile: Bool = isInLargeFile
         isInLargeFile = cutter.restOfFile >= (wasInLargeFile ? 1 : Blob.largestBytes)
         if bytes.count >= Blob.usualBytes || isInLargeFile != wasInLargeFile { blobs += seal(upTo: cutter.position) }
@@ -47,6 +55,15 @@ struct ArchiveCutter {
     mutating func finish() -> [OutgoingBlob] {
         cutter.begin(.plain)
         return seal(upTo: cutter.position)
+    }
+
+    /// Returns whether the entry begins a stretch.
+    private mutating func begin(_ entry: TarEntry, at start: Int) -> Bool {
+        let isLarge: Bool = if case .file(let size) = entry.kind { size >= Blob.largestBytes } else { false }
+        let begins: Bool = beginsStretch(entry, at: start, isLarge: isLarge)
+        if begins { stretchStart = start }
+        lastEntry = (start, isLarge)
+        return begins
     }
 
     private func beginsStretch(_ entry: TarEntry, at start: Int, isLarge: Bool) -> Bool {

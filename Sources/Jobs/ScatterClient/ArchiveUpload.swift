@@ -19,8 +19,16 @@ package final class ArchiveUpload {
         while !rest.isEmpty { for blob in cutter.take(&rest) { try await store(blob) } }
     }
 
-    package func finish() async throws(CoterieError) -> [Blob] {
+    /// Ends the present blob, and returns the number of blobs so far.
+    @discardableResult
+    func endStretch() async throws(CoterieError) -> Int {
         for blob in cutter.finish() { try await store(blob) }
+        cutter = ArchiveCutter(after: stored.count + storing.count)
+        return stored.count + storing.count
+    }
+
+    package func finish() async throws(CoterieError) -> [Blob] {
+        try await endStretch()
         while let first = storing.popFirst() { stored.append(try await first.value()) }
         return stored
     }

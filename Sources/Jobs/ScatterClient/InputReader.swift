@@ -41,6 +41,12 @@ public final class InputReader {
         return blob.shards[shard - blob.firstShard]
     }
 
+    /// The cache key of a shard whose result the client has committed; nil for other shards.
+    public func heldKey(of shard: Int) async throws(CoterieError) -> CacheKey? {
+        guard Sharder.readsInput(handle.job.spec.sharder) else { return nil }
+        return try await fetchSegment(handle.job.input.partitioningIndex { $0.endShard > shard }).heldKeys[shard]
+    }
+
     /// The first bytes of a non-empty range, enough to make the shard's label.
     public func beginning(of range: ShardRange) async throws(CoterieError) -> ArraySlice<UInt8> {
         if range.count >= InputReader.largeShardBytes,

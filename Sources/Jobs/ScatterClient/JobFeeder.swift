@@ -22,10 +22,19 @@ public final class JobFeeder {
     /// Consecutive segments of one shard are stored on the same nodes, until they total this many bytes.
     private static let stripeBytes = 16 << 20
 
-    private let handle: JobHandle
+    /// An upper bound for what a shard with a held result adds to a segment.
+    private static let heldShardBytes: Int = 48
+    static let tooManyShards: CoterieError = CoterieError(
+        .tooLarge, "the input has more than \(ScatterGatherSpec.shardLimit) shards", hint: "make them larger")
+
+    let handle: JobHandle
     private let format: RecordFormat
     private let client: JobClient
-    private let files: [Blob]
+    let files: [Blob]
+    /// The shards whose cached results the job has already, with their keys. Set before the first write.
+    var heldKeys: [Int: CacheKey] = [:]
+    /// The input's header, if the caller has cut the input beforehand.
+    private var givenHeader: [UInt8]?
     /// Set if the feeder runs in the job's root, which passes on another job's output as input. Each feed command
     /// starts as a copy of this value. Nil in a client.
     private let fromRoot: ScatterJobCommand.Feed?
@@ -95,6 +104,8 @@ public final class JobFeeder {
     /// Whether the input was refused before any shard could run.
     package private(set) var isRefusedAtStart: Bool = false
     private var hasRoom: Bool { storing.count < JobFeeder.segmentsInFlight }
+    /// Whether the feeder's own sharder finds the shards. Otherwise the caller ends each with ``cut()``.
+    private var cutsRecords: Bool { !handle.job.spec.shardsAreFiles && heldKeys.isEmpty }
     private var position: Int { sealed.endByte + bytes.count }
 
     /// Adds input. Waits while too many segments are being uploaded.
@@ -103,7 +114,9 @@ public final class JobFeeder {
             throw CoterieError(
                 .badInput, "gather \(handle.id) takes its input from another job", hint: "send an empty body")
         }
-        if position == 0 { try refusing { () throws(CoterieError) in try format.check(beginning: input, for: client) } }
+        if position == 0, heldKeys.isEmpty {
+            try refusing { () throws(CoterieError) in try format.check(beginning: input, for: client) }
+        }
         if head.count < (format.headerLines > 0 ? JobFeeder.headerLimit : 3) {
             head += input.prefix(JobFeeder.headerLimit)
         }
@@ -114,7 +127,7 @@ public final class JobFeeder {
             let part: ArraySlice<UInt8> = rest.prefix(cutter.take(rest))
             rest = rest.dropFirst(part.count)
             bytes += part
-            if !handle.job.spec.shardsAreFiles {
+            if cutsRecords {
                 part.withUnsafeBytes { sharder.feed($0) { add($0, part, at: start) } }
             }
             lastByte = part.last ?? lastByte
@@ -143,11 +156,7 @@ public final class JobFeeder {
         }
     }
 
-    private func text(of warning: InputWarning) -> String {
-        let spec: ScatterGatherSpec = handle.job.spec
-        return warning.text(
-            for: client, takesHeader: spec.sharder != .arguments && (!spec.streamLeaf || spec.streamFrames))
-    }
+    private func text(of warning: InputWarning) -> String { warning.text(for: client, in: handle.job.spec) }
 
     /// The rest of the present shard is a tar archive. For jobs whose shards are files.
     package func beginArchive() { cutter.begin(.archive) }
@@ -162,9 +171,9 @@ public final class JobFeeder {
         }
     }
 
-    /// Makes a shard of what was written since the last call. For jobs whose shards are files.
+    /// Makes a shard of what was written since the last call. For jobs whose shards are files, or that hold results.
     public func cut() async throws(CoterieError) {
-        cutter.begin(.fileShard)
+        cutter.begin(handle.job.spec.shardsAreFiles ? .fileShard : .plain)
         rows?.endShard()
         shards.append(ShardRange(shards.last?.end ?? UInt64(sealed.cutByte), UInt64(position)))
         try await sealIfFull()
@@ -175,7 +184,7 @@ public final class JobFeeder {
     public func finish() async throws(CoterieError) {
         cutter.begin(.plain)
         try await sealIfFull()
-        if Sharder.readsInput(handle.job.spec.sharder), !handle.job.spec.shardsAreFiles, !sendsOnlyFiles {
+        if Sharder.readsInput(handle.job.spec.sharder), cutsRecords, !sendsOnlyFiles {
             sharder.finish { add($0, [], at: position) }
             try refuseDoubts()
             // A header without records still goes to a leaf, as it would without Coterie.
@@ -217,7 +226,10 @@ public final class JobFeeder {
     /// Seals the segment if it is full. Called only at the boundaries that ``PieceCutter`` finds, so that a full
     /// segment does not depend on how its bytes arrived.
     private func sealIfFull() async throws(CoterieError) {
-        while bytes.count >= Blob.usualBytes || shards.count >= InputBlob.shardLimit { try await sealWhenThereIsRoom() }
+        let keyBytes: Int = heldKeys.isEmpty ? 0 : JobFeeder.heldShardBytes
+        while bytes.count + shards.count * keyBytes >= Blob.usualBytes || shards.count >= InputBlob.shardLimit {
+            try await sealWhenThereIsRoom()
+        }
     }
 
     /// Schedules the sealing of a segment that is not full, so that complete shards do not wait for slow input.
@@ -245,10 +257,7 @@ public final class JobFeeder {
     }
 
     private func sealWhenThereIsRoom() async throws(CoterieError) {
-        guard sealed.endShard + shards.count <= ScatterGatherSpec.shardLimit else {
-            throw CoterieError(
-                .tooLarge, "the input has more than \(ScatterGatherSpec.shardLimit) shards", hint: "make them larger")
-        }
+        guard sealed.endShard + shards.count <= ScatterGatherSpec.shardLimit else { throw JobFeeder.tooManyShards }
         while !hasRoom, failure == nil { await progressed.wait() }
         if let failure { throw failure }
         if !bytes.isEmpty || !shards.isEmpty { try await sealComparing() }
@@ -266,9 +275,7 @@ public final class JobFeeder {
         timer.stop()
         let size: Int = end - sealed.endByte
         let cut = Array(shards.prefix(InputBlob.shardLimit).prefix { $0.end <= end })
-        let blob = InputBlob(
-            firstByte: sealed.endByte, firstShard: sealed.endShard, bytes: bytes.prefix(size), shards: cut
-        ).encoded
+        let blob: [UInt8] = encodeSegment(of: size, with: cut)
         let offset: Int = InputBlob.offset(firstByte: sealed.endByte, firstShard: sealed.endShard, count: size)
         let outgoing = OutgoingBlob(
             bytes: blob, pieces: cutter.takePieces(in: sealed.endByte..<end, at: offset), stripe: stripe.number)
@@ -281,6 +288,15 @@ public final class JobFeeder {
         sealed.cutByte = cut.last.map { Int($0.end) } ?? sealed.cutByte
         sealedCount += 1
         return outgoing
+    }
+
+    private func encodeSegment(of size: Int, with cut: [ShardRange]) -> [UInt8] {
+        var blob = InputBlob(
+            firstByte: sealed.endByte, firstShard: sealed.endShard, bytes: bytes.prefix(size), shards: cut)
+        for shard in sealed.endShard..<sealed.endShard + (heldKeys.isEmpty ? 0 : cut.count) {
+            blob.heldKeys[shard] = heldKeys[shard]
+        }
+        return blob.encoded
     }
 
     /// Starts to store the segment that was sealed last.
@@ -362,6 +378,12 @@ public final class JobFeeder {
     }
 
     private func header() throws(CoterieError) -> [UInt8] {
+        if let givenHeader { return givenHeader }
+        return try JobFeeder.header(of: sharder, format: format, in: head)
+    }
+
+    /// - Parameter head: the beginning of the input.
+    static func header(of sharder: Sharder, format: RecordFormat, in head: [UInt8]) throws(CoterieError) -> [UInt8] {
         guard format.headerLines > 0 else { return [] }
         guard let header = sharder.header, header.end <= min(head.count, JobFeeder.headerLimit) else {
             throw CoterieError(
@@ -369,6 +391,11 @@ public final class JobFeeder {
                 hint: "check its line endings")
         }
         return Array(head[Int(header.start)..<Int(header.end)])
+    }
+
+    func store(givenHeader header: [UInt8]) async throws(CoterieError) -> [Blob] {
+        givenHeader = header
+        return try await storeHeader()
     }
 
     private func storeHeader() async throws(CoterieError) -> [Blob] {

@@ -10,12 +10,33 @@ import Wire
 extension JobHandle {
     package func store(files: [TreeFile]) async throws(CoterieError) -> [Blob] {
         guard !files.isEmpty else { return [] }
-        let reader: TreeReader = TreeReader(files)
+        return try await store(loop.blocking { ShippedArchive(files) })
+    }
+
+    /// Reads only the stretches that are not remembered, or that the cluster no longer has.
+    package func store(_ archive: ShippedArchive) async throws(CoterieError) -> [Blob] {
+        let adopted: [ContentDigest: Blob] = try await adopt(archive.stretches.flatMap { $0.blobs ?? [] })
         let upload: ArchiveUpload = ArchiveUpload(to: self)
-        while case let bytes = try await loop.blocking({ reader.next(atLeast: 1 << 20) }).get(), !bytes.isEmpty {
-            try await upload.write(bytes)
+        var stretches: [[Blob]] = []
+        var uploaded: [(stretch: Int, blobs: Range<Int>)] = []
+        for (number, stretch) in archive.stretches.enumerated() {
+            stretches.append((stretch.blobs ?? []).compactMap { adopted[$0.digest] })
+            guard stretches[number].count != stretch.blobs?.count else { continue }
+            let reader: TreeReader = stretch.reader()
+            while case let bytes = try await loop.blocking({ reader.next(atLeast: 1 << 20) }).get(), !bytes.isEmpty {
+                try await upload.write(bytes)
+            }
+            uploaded.append((number, (uploaded.last?.blobs.upperBound ?? 0)..<(try await upload.endStretch())))
         }
-        return try await upload.finish()
+        let new: [Blob] = try await upload.finish()
+        for (number, blobs) in uploaded { stretches[number] = Array(new[blobs]) }
+        if archive.isRemembered, !uploaded.isEmpty {
+            await loop.blocking { [stretches, uploaded] in
+                for (number, _) in uploaded { archive.note(stretches[number], ofStretch: number) }
+                archive.save()
+            }
+        }
+        return Array(stretches.joined())
     }
 
     /// Whether the job was given exactly these files, regardless of where its client split the archive into blobs.

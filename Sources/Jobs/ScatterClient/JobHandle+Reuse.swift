@@ -15,6 +15,8 @@ struct OutgoingBlob: Sendable {
     /// A blob smaller than this ignores its `stripe` and stays on the node that receives it, because that is quicker
     /// than forwarding it.
     static let spreadBytes = 256 << 10
+    /// The most blobs that one request adopts.
+    static let adoptedCount: Int = 4_096
 
     var bytes: [UInt8]
     var pieces: [Range<Int>]
@@ -82,6 +84,27 @@ extension JobHandle {
 
     /// Makes a blob of another job of the same owner a part of this job. Nil if no node has it, or the caller is not the owner.
     package func adopt(_ blob: Blob) async throws(CoterieError) -> Blob? { try await offer(blob, pieces: []).blob }
+
+    /// Adopts many blobs at once, without their being read. Returns those that the job now has.
+    func adopt(_ blobs: [Blob]) async throws(CoterieError) -> [ContentDigest: Blob] {
+        let sizes: [ContentDigest: Int] = Dictionary(blobs.map { ($0.digest, $0.size) }) { $1 }
+        let digests: [ContentDigest] = Array(sizes.keys)
+        var adopted: [ContentDigest: Blob] = [:]
+        for start in stride(from: 0, to: digests.count, by: OutgoingBlob.adoptedCount) {
+            let request = ContentRequest(
+                .link, bytes: Array(digests[start...].prefix(OutgoingBlob.adoptedCount)).encoded)
+            let answer: [UInt8]? = try? await repeating(within: JobHandle.quietWait) { () throws(CoterieError) in
+                try await content(request)
+            }
+            try checkOpen()
+            for blob in answer.flatMap({ try? [Blob](encoded: $0) }) ?? [] {
+                adopted[blob.digest] = sizes[blob.digest].map {
+                    Blob(digest: blob.digest, size: $0, holders: blob.holders)
+                }
+            }
+        }
+        return adopted
+    }
 
     /// Whether the jobs of this job's owner have each of these pieces.
     package func knows(pieces digests: [ContentDigest]) async throws(CoterieError) -> [Bool] {

@@ -42,6 +42,10 @@ public enum InputWarning: Hashable, Sendable, CustomStringConvertible {
 
     public var description: String { text(for: .commandLine, takesHeader: true) }
 
+    package func text(for client: JobClient, in spec: ScatterGatherSpec) -> String {
+        text(for: client, takesHeader: spec.sharder != .arguments && (!spec.streamLeaf || spec.streamFrames))
+    }
+
     /// The warning and its remedy, with the options as this client spells them.
     /// - Parameter takesHeader: false if the shards are arguments or the lines of a stream leaf.
     public func text(for client: JobClient, takesHeader: Bool) -> String {

@@ -49,6 +49,8 @@ package struct SubmitRequest {
     var clusterSlots: Int = 0
     /// Whether a strict job gets ``JobChecks/checked``. The input is cut before the new job's record is read.
     var clusterChecksStrictJobs: Bool = false
+    /// Whether the cluster has ``FeatureLevel/heldResults``.
+    var clusterHoldsResults: Bool = false
 
     package init(_ spec: ScatterGatherSpec, input: Input) { (self.spec, self.input) = (spec, input) }
 
@@ -62,6 +64,16 @@ package struct SubmitRequest {
             }
         return inputs + files.compactMap(\.localPath)
     }
+
+    var localOrigin: LocalInput.Origin? {
+        switch input {
+        case .stream(let source): .stream(source)
+        case .files(let shards): .files(shards)
+        case .inline, .later: nil
+        }
+    }
+
+    var isChecked: Bool { spec.strict && clusterChecksStrictJobs }
 
     var allFiles: [TreeFile] {
         files + spec.files.sorted { $0.key < $1.key }.map { TreeFile($0.key, bytes: $0.value, isExecutable: false) }
@@ -102,6 +114,7 @@ package struct ScatterSupport {
     var unenforced: (cpu: Bool, memory: Bool)
     /// Whether the cluster has ``FeatureLevel/strictByDefault``.
     var isStrictByDefault: Bool
+    var holdsResults: Bool = false
 
     /// The warning for limits that no node can enforce, if any.
     func limitWarning(cpuMilli: UInt64, memoryBytes: UInt64) -> String? {
@@ -122,7 +135,8 @@ extension ClusterAPI {
         return ScatterSupport(
             slots: Int(clamping: version["scatterSlots"]?.intValue ?? 0),
             unenforced: (version["unenforced"]?["cpu"] == true, version["unenforced"]?["memory"] == true),
-            isStrictByDefault: version["usableFeatureLevel"]?.intValue ?? 0 >= FeatureLevel.strictByDefault)
+            isStrictByDefault: version["usableFeatureLevel"]?.intValue ?? 0 >= FeatureLevel.strictByDefault,
+            holdsResults: version["usableFeatureLevel"]?.intValue ?? 0 >= FeatureLevel.heldResults)
     }
 
     func handle(_ id: String, dialsAtOnce: Bool = false) -> JobHandle {
@@ -144,6 +158,7 @@ extension ClusterAPI {
         var request = SubmitRequest(spec, input: .inline)
         request.clusterSlots = support.slots
         request.clusterChecksStrictJobs = support.lenientDefault == nil
+        request.clusterHoldsResults = support.holdsResults
         if let file { request.template = try await leafTemplate(file, onWarning: onWarning) }
         request.template?.constrain(&request.spec)
         let limits: ResourceAmounts = request.spec.resources
@@ -165,11 +180,9 @@ extension ClusterAPI {
         return handle
     }
 
-    /// Creates the job, and returns once it exists. Its pods start while its input is uploaded. If the upload fails,
-    /// the job is cancelled. If its input is refused from the start, it is deleted, which frees its name for the corrected job.
-    package func submit(_ request: SubmitRequest) async throws(CoterieError) -> SubmittedJob {
-        let request: SubmitRequest = try await preparingShardFiles(of: request)
-        let id = request.spec.name
+    /// The record in the command that creates the job.
+    func definition(of request: SubmitRequest) async throws(CoterieError) -> ScatterJob {
+        let id: String = request.spec.name
         var definition = ScatterJob(id: id, spec: request.spec)
         if let why = ScatterPods.violation(id: id) ?? definition.spec.violation { throw CoterieError(.badInput, why) }
         try definition.spec.checkCommands()
@@ -180,6 +193,15 @@ extension ClusterAPI {
         // Any other value of `keep` shows by itself that it was given.
         definition.retention.hasExplicitKeep =
             request.spec.hasExplicitKeep && request.spec.keep == ScatterGatherSpec.absent.keep
+        return definition
+    }
+
+    /// Creates the job, and returns once it exists. Its pods start while its input is uploaded. If the upload fails,
+    /// the job is cancelled. If its input is refused from the start, it is deleted, which frees its name for the corrected job.
+    package func submit(_ request: SubmitRequest) async throws(CoterieError) -> SubmittedJob {
+        let request: SubmitRequest = try await preparingShardFiles(of: request)
+        let id = request.spec.name
+        let definition: ScatterJob = try await definition(of: request)
         // The console's jobs get their files later, from another machine.
         let uploaded: UploadedFiles? =
             if case .later = request.input { nil } else {
@@ -255,20 +277,43 @@ extension ClusterAPI {
         -> [String]
     {
         if case .later = request.input { return [] }
-        let files = try await handle.store(files: request.allFiles)
+        let shipped: [TreeFile] = request.allFiles
+        let archive: ShippedArchive =
+            shipped.isEmpty ? ShippedArchive([]) : await handle.loop.blocking { ShippedArchive(shipped) }
+        let files: [Blob] = try await handle.store(archive)
         let format = RecordFormat(of: request.spec)
         // Inline input is always cut at the same positions, so that a later `apply` can compare it.
         let feeder = JobFeeder(
             handle, format: format, files: files, isReplay: isReplay || request.spec.input != nil,
-            client: request.client, isChecked: request.spec.strict && request.clusterChecksStrictJobs)
+            client: request.client, isChecked: request.isChecked)
         defer { isRefusedAtStart = feeder.isRefusedAtStart }
         feeder.rows = request.spec.shardsAreFiles ? RowList() : nil
         if request.spec.cache {
-            let warning: String? = await handle.loop.blocking { [spec = request.spec, shipped = request.allFiles] in
+            let warning: String? = await handle.loop.blocking { [spec = request.spec] in
                 TreeFile.cacheWarning(about: shipped, for: spec)
             }
             if let warning { feeder.notes.append(warning) }
         }
+        let spec: ScatterGatherSpec = request.spec
+        // A repeated upload must have the same segments, whatever the cache has by then.
+        if let origin = request.localOrigin, spec.cache, request.clusterHoldsResults, !spec.hasSources, !isReplay {
+            let input: LocalInput = await handle.loop.blocking {
+                [isChecked = request.isChecked, client = request.client] in
+                LocalInput(origin, for: spec, isChecked: isChecked, client: client, isDryRun: false)
+            }
+            try await feeder.feed(input, beside: archive) { () throws(CoterieError) in
+                try await write(request, with: feeder, to: handle)
+            }
+        } else {
+            try await write(request, with: feeder, to: handle)
+            try await feeder.finish()
+        }
+        return feeder.warnings
+    }
+
+    private static func write(_ request: SubmitRequest, with feeder: JobFeeder, to handle: JobHandle)
+        async throws(CoterieError)
+    {
         switch request.input {
         case _ where request.spec.takesInputFromJob: break
         case .later: break
@@ -286,8 +331,6 @@ extension ClusterAPI {
             }
         case .files(let shards): try await feeder.write(shards, for: request.spec, on: handle.loop)
         }
-        try await feeder.finish()
-        return feeder.warnings
     }
 
     /// Runs again those shards of an ended job that have no result, and then the job's merge. Returns false if there

@@ -48,6 +48,8 @@ package struct ScatterCommand: ParsableCommand {
     @OptionGroup var shipped: ShippedFileFlags
     @OptionGroup var output: ResultFlags
     @OptionGroup var submission: SubmissionFlags
+    @Flag(help: "Print the shards, which would run and why, and the size of the upload. Runs and stores nothing.")
+    var dryRun: Bool = false
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
     /// Accepted only for a useful refusal, because other tools take the command in this place.
     @Argument(help: .private) var strayWords: [String] = []
@@ -92,7 +94,7 @@ package struct ScatterCommand: ParsableCommand {
             _ = try localParts(of: spec, options)
             throw error
         }
-        if submission.detach { Invocation.show(["id": .string(id)]) { _ in id + "\n" } }
+        if submission.detach, !dryRun { Invocation.show(["id": .string(id)]) { _ in id + "\n" } }
     }
 
     /// Reads the file of `--template`, and checks everything in it that can be checked without a cluster.
@@ -127,7 +129,7 @@ package struct ScatterCommand: ParsableCommand {
         var options: JobOptions = options
         support.chooseRules(for: &options).forEach(writeWarning)
         var spec: ScatterGatherSpec = try options.spec(id: id)
-        let changesInputs: Bool = spec.inPlace && output.out == nil
+        let changesInputs: Bool = spec.inPlace && output.out == nil && !dryRun
         let inPlace: InPlaceCommand? =
             changesInputs && !submission.detach ? try InPlaceCommand(spec, source, output, client, loop) : nil
         guard try await inPlace?.finishInterruptedRun() ?? true else { return }
@@ -153,6 +155,7 @@ package struct ScatterCommand: ParsableCommand {
         ) { writeWarning($0) }
         try plan.open(for: &request, begun: begun)
         request.files = files
+        guard !dryRun else { return try await api.plan(request).show() }
         request.leavesSharderOpen = plan.sharder == nil
         if hasPaused { request.growth = ShardGrowth(sizing) }
         request.readsAhead = true

@@ -29,13 +29,16 @@ extension Agent {
             }
         guard let serve else {
             do throws(CoterieError) {
-                let stamped: ClientRequest = try seals.sealing(stampingScatterJob(request, by: authority))
-                let sealed: ClientRequest = try seals.sealingVariables(
-                    stamped, level: core.usableLevel, among: core.scatterJobs)
-                return input(.request(id, sealed, authority))
+                return input(.request(id, try prepared(request, by: authority), authority))
             } catch { return refuse(error) }
         }
         if let refusal = decide(asked, authority, from: .request(id)) { refuse(refusal) } else { serve() }
+    }
+
+    /// The request with what only the agent can add: a new job's key and owner, and the sealed form of secrets.
+    func prepared(_ request: ClientRequest, by authority: Authority) throws(CoterieError) -> ClientRequest {
+        let stamped: ClientRequest = try seals.sealing(stampingScatterJob(request, by: authority))
+        return try seals.sealingVariables(stamped, level: core.usableLevel, among: core.scatterJobs)
     }
 
     /// Returns the closure that answers the query after the access check; nil if `NodeCore` answers the query.
@@ -88,6 +91,7 @@ extension Agent {
         case "handover": return { self.answerHandover(order, id) }
         case "save-checkpoints": return { self.saveCheckpoints(for: order, id) }
         case "attempts": return { self.clients.respond(id, self.recordAttempts(order)) }
+        case JobPreview.verb: return { self.previewJob(order, id, authority) }
         case "replacement-key": return { self.clients.respond(id, self.replacementKey(order)) }
         case "stop":
             return {

@@ -221,12 +221,14 @@ public struct CacheIndex: Sendable {
         }
     }
 
-    /// Whether one of the peers had a shard with one of the keys, whether or not that shard has a usable result.
-    public func knowsAny(of keys: [CacheKey], among peers: [ScatterJob]) -> Bool {
+    /// For each key, whether one of the peers had a shard with it, whether or not that shard has a usable result.
+    public func knows(_ keys: [CacheKey], among peers: [ScatterJob]) -> [Bool] {
         let owners: [Int] = owners(among: peers)
-        var isKnown: Bool = false
-        for key in keys where !isKnown { visit(key, owners: owners) { _, _ in isKnown = true } }
-        return isKnown
+        return keys.map { key in
+            var isKnown: Bool = false
+            visit(key, owners: owners) { _, _ in isKnown = true }
+            return isKnown
+        }
     }
 
     /// For each peer, the shards whose results a job with `refresh` replaces: those that have one of `keys`. Shards

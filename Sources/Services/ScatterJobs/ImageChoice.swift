@@ -4,7 +4,7 @@ import Model
 import Scheduling
 
 public enum ImageChoice {
-    static func action(for job: ScatterJob, among nodes: [ScatterNode]) -> ScatterJobCommand.Action? {
+    public static func action(for job: ScatterJob, among nodes: [ScatterNode]) -> ScatterJobCommand.Action? {
         guard job.image.isNeeded else { return nil }
         let suitable: [ScatterNode] = nodes.filter { job.suits($0.view) }
         // A worker that is only silent may return, until the cluster forgets it.

@@ -102,6 +102,7 @@ extension ScatterJob {
 
     private mutating func take(_ feed: ScatterJobCommand.Feed, now: UInt64) -> SchedulingResult {
         if feed.notes != .absent { return take(feed.notes) }
+        if !feed.held.isEmpty { return take(held: feed, now: now) }
         if !feed.filesDigest.isEmpty { return take(archive: feed, now: now) }
         guard feed.epoch > 0 else {
             return chain.input == nil ? take(input: feed, now: now) : take(clientFiles: feed, now: now)
@@ -119,7 +120,7 @@ extension ScatterJob {
         return result
     }
 
-    private mutating func take(input feed: ScatterJobCommand.Feed, now: UInt64) -> SchedulingResult {
+    mutating func take(input feed: ScatterJobCommand.Feed, now: UInt64) -> SchedulingResult {
         guard !state.isTerminal else { return inputEnded ? .unchanged : hasEnded }
         guard !inputEnded else { return .unchanged }
         if !feed.segments.isEmpty, feed.position != input.count {

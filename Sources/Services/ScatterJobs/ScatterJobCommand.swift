@@ -79,6 +79,9 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         public var rows: [Blob] = []
         /// If set, the command only sets ``ScatterJob/inheritedHeader``.
         public var inheritedHeader: [Blob] = []
+        /// Before the first segment: cached results, and the blobs of earlier jobs to which they refer.
+        public var held: [ResultBatch] = []
+        public var referred: [Blob] = []
 
         public init() {}
         public static var absent: Feed { Feed() }
@@ -100,6 +103,8 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
             field(125, &rows)
             field(130, &notes)
             field(140, &inheritedHeader)
+            field(141, &held)
+            field(142, &referred)
         }
     }
 
@@ -216,6 +221,7 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         case .retry(let retry) where retry.changes.environment.hasSealedValues: FeatureLevel.sealedVariables
         case .checkpoint(let report) where report.file?.fingerprint ?? 0 != 0: FeatureLevel.checkpointProgress
         case .identifyDirectory: FeatureLevel.strictByDefault
+        case .feed(let feed) where !feed.held.isEmpty || !feed.referred.isEmpty: FeatureLevel.heldResults
         default: 0
         }
     }

@@ -72,7 +72,8 @@ extension ScatterJobMachine {
             guard other.hasEnded, let known = compared[other.key], known.run == other.run else { return true }
             return !known.shards.isEmpty || known.endShard < other.runnableCount
         }
-        for other in cachePeers(of: job, context: context, among: affected) where other.epoch > 0 {
+        for other in cachePeers(of: job, context: context, among: affected)
+        where other.epoch > 0 || other.isOfferedHeldResults {
             let known: SupersededResults = compared[other.key].flatMap { $0.run == other.run ? $0 : nil } ?? .absent
             var shards: ShardSet = known.shards
             // If the other job is still looking up shards, its root may be about to commit old results that it found in

@@ -122,6 +122,8 @@ extension ScatterJob {
             closing = max(closing, i)
             while closing < input.count - 1, input[closing].cutByte < segment.endByte { closing += 1 }
             guard inputEnded || input[closing].cutByte >= segment.endByte else { break }
+            // The root has yet to read the keys of held results from the segment.
+            if isOfferedHeldResults, !state.isTerminal, run == 0, segment.endShard > runnableCount { break }
             if done.covers((i == 0 ? 0 : input[i - 1].endShard)..<(input[closing].endShard + step - 1) / step * step) {
                 spent.append(segment.blob)
             }

@@ -253,6 +253,8 @@ public enum AccessTable {
         // token.
         case .order("redeem-token"): .claims([])
         case .order("credential-key"), .order("replacement-key"), .order("login-token"): .claims([.admin])
+        // The agent also checks that the client may create the job.
+        case .order(JobPreview.verb): .claims([.jobs])
         case .order: .claims([.nodes])
         case .attempts(let gather): .claims([.gather(gather, reports: true)])
         case .queueQuery(let query): need(of: query, facts)

@@ -55,6 +55,7 @@ public struct AuditFact: Hashable, Sendable {
         case .replicas: (action, object, changes) = ("gather.copy", "", false)
         case .order("trace"), .order("traces"): return nil
         case .order(ReplicatedHostList.verb): (action, object, changes) = ("node.hosts", "", false)
+        case .order(JobPreview.verb): (action, object, changes) = ("gather.preview", "", false)
         case .order(let verb): (action, object) = ("node.\(verb)", "")
         case .attempts(let gather): (action, object, changes) = ("gather.attempts", gather, false)
         case .command(let command): (action, object, changes) = AuditFact.words(command)

@@ -1,7 +1,6 @@
 // Looks up the shards of a job in the result cache, on behalf of the root. Each shard has a cache key, a hash of the
 // data that it gets. The lookup first commits the results that it finds from earlier jobs, and then the keys. A leaf
-// may run a shard only once its key is committed. A new root continues after the last committed keys. Identical shards
-// of one job are *replicates*: each gets its own key, so no earlier result is reused twice.
+// may run a shard only once its key is committed. A new root continues after the last committed keys.
 import EventLoop
 import Model
 import Protocol
@@ -12,11 +11,8 @@ import ScatterJobs
 final class CacheLookup {
     /// The most keys in one blob.
     private static let keyLimit: Int = 50_000
-    /// The limits of one lookup request to the node: its size in bytes, the estimated bytes per shard, and the time
-    /// spent hashing shards before the request is sent.
-    private static let requestBytes: Int = 2 << 20
-    private static let requestShardBytes: Int = 48
     private static let adoptedBlobLimit: Int = 4_096
+    /// The longest time spent hashing shards before a request is sent.
     private static let hashingTime: TimeSpan = .milliseconds(500)
 
     private let handle: JobHandle
@@ -38,9 +34,7 @@ final class CacheLookup {
     private var notices: CacheNotices = CacheNotices()
     /// The checkpoints of the shards whose keys are not committed yet.
     private var adopted: [AdoptedCheckpoint] = []
-    /// The keys that are already assigned to shards of this job. The entry for the key of a shard's first replicate
-    /// counts the replicates so far, so that the next identical shard finds its own key without a search.
-    private var taken: [CacheKey: Int] = [:]
+    private var replicates: Replicates = Replicates()
     /// Whether results may be reused. False if it is unknown which results an earlier root has already reused.
     private var mayReuse: Bool = true
 
@@ -97,24 +91,23 @@ final class CacheLookup {
             guard let known = try? CacheIndex.decode(bytes) else { return mayReuse = false }
             for (shard, key) in known {
                 keyed.insert(shard)
-                taken[key] = 1
+                replicates.note(assigned: key)
             }
         }
         let reused: [Int] = handle.job.results.filter { $0.reused > 0 }.flatMap { $0.done.ranges.joined() }
-        for (count, shard) in reused.filter({ !keyed.contains($0) }).sorted().enumerated() {
-            _ = take(try await hasher.key(of: shard))
+        for (count, shard) in reused.filter({ !keyed.contains($0) && $0 < handle.job.shardCount }).sorted().enumerated()
+        {
+            if let held = try await hasher.heldKey(of: shard) {
+                if !publishesHeldKeys { _ = replicates.take(held) }
+            } else {
+                _ = replicates.take(try await hasher.key(of: shard))
+            }
             if count % 256 == 255 { await handle.loop.sleep(.zero) }
         }
     }
 
-    /// Assigns this key, or its next replicate if the key is taken.
-    private func take(_ first: CacheKey) -> CacheKey {
-        var number: Int = taken[first] ?? 0
-        while taken[first.replicate(number)] != nil { number += 1 }
-        taken[first.replicate(number)] = 1
-        taken[first] = number + 1
-        return first.replicate(number)
-    }
+    /// A retry may have changed the recipe, under which the keys of the client's results would be wrong.
+    private var publishesHeldKeys: Bool { handle.job.run == 0 }
 
     private var canLookUp: Bool {
         !unasked.isEmpty || hashed < handle.job.shardCount && keys.count < CacheLookup.keyLimit
@@ -159,19 +152,21 @@ final class CacheLookup {
     private func hashShards() async throws(CoterieError) {
         let until: MonotonicTime = handle.loop.now + CacheLookup.hashingTime
         var bytes: Int = 0
-        while hashed < handle.job.shardCount, keys.count < CacheLookup.keyLimit, bytes < CacheLookup.requestBytes,
+        while hashed < handle.job.shardCount, keys.count < CacheLookup.keyLimit, bytes < CacheRequest.byteLimit,
             handle.loop.now < until
         {
             if !handle.job.isSettled(hashed) {
                 let known: CacheRequest.Shard? = await earlier.shard(hashed)
                 let first: CacheKey = if let known { known.key } else { try await hasher.key(of: hashed) }
-                let key: CacheKey = take(first)
+                let key: CacheKey = replicates.take(first)
                 keys.append((hashed, key))
                 if mayReuse, !handle.job.spec.refresh {
                     let label: String = if let known { known.label } else { try await hasher.label(of: hashed) }
                     unasked.append(CacheRequest.Shard(hashed, key: key, label: label))
-                    bytes += CacheLookup.requestShardBytes + label.utf8.count
+                    bytes += CacheRequest.shardBytes + label.utf8.count
                 }
+            } else if publishesHeldKeys, let held = try? await hasher.heldKey(of: hashed) {
+                keys.append((hashed, replicates.take(held)))
             }
             hashed += 1
             // Yield to the event loop: hashing input that is in memory never suspends this task, and the root must keep

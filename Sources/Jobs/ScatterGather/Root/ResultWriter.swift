@@ -175,6 +175,11 @@ final class ResultWriter {
                 continue
             }
             isStatusUrgent = false
+            // The client commits cached results before any input, and so before this root has a result.
+            if handle.job.results.count > committed.batches {
+                committed.batches = handle.job.results.count
+                committed.shards.formUnion(handle.job.done)
+            }
             let (stored, problem) = await storeRound(isShortOfRoom: blockedSince != nil)
             blockedSince = problem == nil ? nil : blockedSince ?? loop.now
             if let problem, !problem.isTransient, problem.code != .tooLarge { throw problem }

@@ -1,16 +1,12 @@
-// Hashes the data that a shard gets, for the result cache: everything but the modification times of files.
+// Computes the cache keys of shards from their stored data.
 import EventLoop
 import Model
 import ScatterClient
 import ScatterCore
 import ScatterJobs
-import Security
 import Wire
 
 final class ShardHasher {
-    /// The version of the cache keys. It must change whenever a release changes what a shard with a given key receives.
-    /// ``EarlierKeys`` must then take nothing from the jobs of older releases, whose records do not name a version.
-    private static let version: UInt8 = 1
     /// Precedes a hashed reference. No path, bundle or archive entry begins with this byte, so data cannot pass for one.
     private static let referenceMark: UInt8 = 0xFF
     /// How many further inputs are hashed beside a large one.
@@ -39,14 +35,9 @@ final class ShardHasher {
             context = known
             return
         }
-        let whole = try Hashing()
-        let header: [UInt8] = try await input.headerBytes()
-        try whole.add {
-            $0.u8(ShardHasher.version)
-            $0.slice(header)
-        }
+        var archives: [ContentDigest] = []
         for archive in handle.job.fileArchives {
-            let files = try Hashing()
+            let files = try DataHasher()
             for (number, blob) in archive.enumerated() {
                 if number + 1 < archive.count { handle.prefetch(archive[number + 1]) }
                 if archive.holdReferences {
@@ -61,27 +52,20 @@ final class ShardHasher {
                     try await files.add(handle.fetch(blob, keeps: false)[...], isArchive: true, on: handle.loop)
                 }
             }
-            let digest: ContentDigest = try files.finish()
-            try whole.add { $0.string(digest.digits) }
+            archives.append(try files.finish())
         }
-        context = try whole.finish()
+        context = try await DataHasher.context(header: input.headerBytes(), archives: archives)
     }
+
+    /// The key of a shard whose client has taken its result from the cache, and may have left out its data.
+    func heldKey(of shard: Int) async throws(CoterieError) -> CacheKey? { try await input.heldKey(of: shard) }
 
     func key(of shard: Int) async throws(CoterieError) -> CacheKey {
         let range: ShardRange = try await input.range(of: shard)
         let digest: ContentDigest =
             if let last, last.range == range { last.digest } else { try await digest(ofShard: shard, at: range) }
         last = (range, digest)
-        let key = try Hashing()
-        try key.add { writer in
-            writer.string(context.digits + digest.digits)
-            writer.optional(spec.indexCount) { writer, _ in writer.count(shard) }
-            for variable in (grid?.repeatingVariables(ofShard: shard) ?? []).sorted(by: { $0.name < $1.name }) {
-                writer.string(variable.name)
-                writer.string(variable.value)
-            }
-        }
-        return CacheKey(try key.finish())
+        return try DataHasher.key(of: shard, input: digest, context: context, spec: spec, grid: grid)
     }
 
     /// The label of this shard's result: its argument, file or grid parameters.
@@ -121,7 +105,7 @@ final class ShardHasher {
     }
 
     private func digest(of range: ShardRange) async throws(CoterieError) -> ContentDigest {
-        let hashing = try Hashing()
+        let hashing = try DataHasher()
         var (rest, isArchive): (ShardRange, Bool) = (range, false)
         if hasReferences {
             let references = try ShardReferences(decoding: await input.allBytes(in: range))
@@ -129,18 +113,10 @@ final class ShardHasher {
             return try hashing.finish()
         }
         if spec.shardsAreFiles {
-            let beginning: [UInt8] = try await first(ShardBundle.byteLimit, of: range)
-            if case (var head, let count)? = ShardBundle.decode(beginning[...]) {
-                head.label = ""
-                try hashing.add { $0.raw(head.encoded) }
-                rest.start = rest.start + UInt64(count)
-                isArchive = true
-            } else {
-                var head = FileShardHead(decoding: beginning[...])
-                head.modified = 0
-                try hashing.add { $0.raw(head.encoded) }
-                rest.start += UInt64(min(beginning.count, beginning.prefix { $0 != 0 }.count + 1))
-            }
+            let head: (count: Int, isArchive: Bool) = try await hashing.add(
+                headIn: first(ShardBundle.byteLimit, of: range))
+            rest.start += UInt64(head.count)
+            isArchive = head.isArchive
         }
         while rest.count > 0 {
             let bytes: ArraySlice<UInt8> = try await beginning(of: rest, in: range)
@@ -148,68 +124,5 @@ final class ShardHasher {
             rest.start += UInt64(bytes.count)
         }
         return try hashing.finish()
-    }
-}
-
-/// Sendable, because each call has ended before the next one begins.
-private final class Hashing: @unchecked Sendable {
-    private static let failure = CoterieError(.failed, "cannot compute hashes")
-
-    private let hasher: ContentHasher
-    private var reader = TarReader()
-
-    init() throws(CoterieError) {
-        guard let hasher = try? ContentHasher() else { throw Hashing.failure }
-        self.hasher = hasher
-    }
-
-    func add(_ bytes: ArraySlice<UInt8>) throws(CoterieError) {
-        guard (try? hasher.update(bytes)) != nil else { throw Hashing.failure }
-    }
-
-    func add(_ write: (inout ByteWriter) -> Void) throws(CoterieError) {
-        var writer = ByteWriter()
-        write(&writer)
-        try add(writer.bytes[...])
-    }
-
-    nonisolated(nonsending) func add(_ bytes: ArraySlice<UInt8>, isArchive: Bool, on loop: EventLoop)
-        async throws(CoterieError)
-    {
-        try await loop.computing(over: bytes.count) { [self] in
-            Result { () throws(CoterieError) in if isArchive { try add(archive: bytes) } else { try add(bytes) } }
-        }.get()
-    }
-
-    /// Adds the next piece of a tar archive, without its times and owners.
-    func add(archive bytes: ArraySlice<UInt8>) throws(CoterieError) {
-        reader.feed(Array(bytes))
-        while true {
-            switch try reader.nextOfJob() {
-            case nil: return
-            case .content(let content): try add(content[...])
-            case .entry(let entry):
-                let (kind, size, target): (UInt8, UInt64, String) =
-                    switch entry.kind {
-                    case .file(let size): (1, size, "")
-                    case .directory: (2, 0, "")
-                    case .link(let target): (3, 0, target)
-                    case .hardLink(let target): (4, 0, target)
-                    case .special, .misnamed: (5, 0, "")
-                    }
-                try add { writer in
-                    writer.u8(kind)
-                    writer.u64(size)
-                    writer.u32(entry.mode)
-                    writer.string(entry.path)
-                    writer.string(target)
-                }
-            }
-        }
-    }
-
-    func finish() throws(CoterieError) -> ContentDigest {
-        guard let digest = try? hasher.finish() else { throw Hashing.failure }
-        return digest
     }
 }

@@ -104,12 +104,6 @@ final class SourceFiles {
     }
 }
 
-extension TarReader {
-    mutating func nextOfJob() throws(CoterieError) -> Event? {
-        do { return try next() } catch { throw CoterieError(.failed, "the job's files are damaged: \(error)") }
-    }
-}
-
 extension ResultReader {
     /// Throws if some results were skipped because the cluster had deleted them to make room. Call this after reading
     /// all results of a source.

@@ -245,6 +245,6 @@ extension ScatterCommand {
         HelpSection(title: "Results", introduction: "", flags: ["--merge", "--merge-files", "--output-header", "--unordered", "--in-place", "--out", "--summary", "--cache", "--refresh", "--keep", "--intermediate", "--copies"]),
         HelpSection(title: "Failures", introduction: "", flags: ["--retries", "--checkpoint", "--ok-exit", "--fail-fast", "--min-success", "--shard-timeout", "--deadline", "--hedge", "--propagate"]),
         HelpSection(title: "Resources", introduction: "", flags: ["--parallel", "--cpus", "--memory", "--gpus", "--on"]),
-        HelpSection(title: "Job", introduction: "", flags: ["--name", "--detach", "--after"]),
+        HelpSection(title: "Job", introduction: "", flags: ["--name", "--detach", "--dry-run", "--after"]),
     ]
 }

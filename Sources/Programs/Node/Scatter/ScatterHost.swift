@@ -96,9 +96,14 @@ extension Agent {
         let job = id.flatMap { core.scatterJobs[$0] }
         // The job may be newer than this node's state. The client dials again.
         if let id, job == nil { throw CoterieError(.unavailable, "this node does not know gather \(id)") }
+        try currentContentHost().serve(link, by: authority, job: job.map { ($0.id, $0.key) })
+    }
+
+    /// The content store, with the state that this node has now.
+    func currentContentHost() throws(CoterieError) -> ContentHost {
         let content: ContentHost = try contentHost()
         content.follow(contentView, key: broker.key)
-        content.serve(link, by: authority, job: job.map { ($0.id, $0.key) })
+        return content
     }
 
     /// A node that hears only heartbeats seems up to date, and would take the data of newer jobs for garbage.
