@@ -85,7 +85,8 @@ SCENARIOS = {
         options={"merge": 'echo merged > "$COTERIE_OUT/total"'},
     ),
     "in-place": Job(
-        'mkdir d; echo $COTERIE_SHARD | tee "d/$COTERIE_SHARD" same > "$COTERIE_OUT/$COTERIE_SHARD"', "index", 2, options={"inPlace": True},
+        'mkdir d; echo $COTERIE_SHARD | tee "d/$COTERIE_SHARD" > "$COTERIE_OUT/$COTERIE_SHARD"; echo x > same', "index", 2,
+        options={"inPlace": True},
     ),
     "copied-files": Job(
         "cat data/note; rm -r data", "index", 2, tree=Tree([Entry("data/note", b"shipped\n")], is_workdir=True, is_plain=True),
