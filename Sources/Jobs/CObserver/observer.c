@@ -32,6 +32,9 @@ static struct {
     int count;
 } seen[2];
 
+// The new command, until it runs its program. The leaf is suspended for that long, and could not end it.
+static pid_t starting;
+
 static int compare(const void *a, const void *b) { return strcmp(a, b); }
 
 static bool is_new(bool is_lasting, int access, const char *path) {
@@ -173,8 +176,11 @@ static int examine_stop(pid_t pid) {
 static void resume(pid_t pid, int status) {
     int event = status >> 16, number = WSTOPSIG(status), conflict = event == PTRACE_EVENT_SECCOMP ? examine_stop(pid) : 0;
     if (conflict) dprintf(STDOUT_FILENO, "%d %d\n", conflict, pid);
+    if (conflict && pid == starting) kill(pid, SIGKILL);
+    if (conflict) return;
+    if (event == PTRACE_EVENT_EXEC && pid == starting) starting = 0;
     // A process that a signal has stopped stays so until SIGCONT.
-    else if (event == PTRACE_EVENT_STOP && number != SIGTRAP) ptrace(PTRACE_LISTEN, pid, 0, 0);
+    if (event == PTRACE_EVENT_STOP && number != SIGTRAP) ptrace(PTRACE_LISTEN, pid, 0, 0);
     else ptrace(PTRACE_CONT, pid, 0, (long)(event == 0 ? number : 0));
 }
 
@@ -186,7 +192,9 @@ static void take_process(void) {
         seen[0].tree = NULL;
         seen[0].count = 0;
     }
-    long options = PTRACE_O_TRACESECCOMP | PTRACE_O_TRACEFORK | PTRACE_O_TRACEVFORK | PTRACE_O_TRACECLONE | PTRACE_O_EXITKILL;
+    long options = PTRACE_O_TRACESECCOMP | PTRACE_O_TRACEFORK | PTRACE_O_TRACEVFORK | PTRACE_O_TRACECLONE | PTRACE_O_TRACEEXEC
+        | PTRACE_O_EXITKILL;
+    starting = request.pid;
     int answer[2] = {request.pid, 0};
     if (ptrace(PTRACE_SEIZE, request.pid, 0, options) < 0) answer[1] = errno;
     send(SOCKET, answer, sizeof answer, MSG_NOSIGNAL);

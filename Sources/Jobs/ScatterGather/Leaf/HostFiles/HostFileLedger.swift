@@ -40,7 +40,7 @@ final class HostFileLedger: @unchecked Sendable {
     private var lastingFolders: Set<[UInt8]> = []
     private var own: UsedPaths = UsedPaths()
     private var command: Command?
-    private var shipped: [String]?
+    private var shipped: [(name: String, text: String)]?
     private var shippedModules: Set<String>?
     private var modulesOfFiles: [HostFileStatus: Set<String>] = [:]
     private var wordsOfScripts: (variables: [String: String], words: Set<String>)?
@@ -50,7 +50,8 @@ final class HostFileLedger: @unchecked Sendable {
     /// - Parameter isRun: false for a cached setup, which another leaf has run.
     func begin(_ new: Command, isLasting: Bool, isRun: Bool) {
         var used: UsedPaths = isLasting ? lasting : UsedPaths()
-        used.isBlind = used.isBlind || !isObserving || !isRun
+        used.isBlind = used.isBlind || !isObserving
+        for use in isRun ? [] : named(by: new, inAllScripts: false) { used.uses.updateValue(nil, forKey: use) }
         // The leaf looks for a plain command's program itself.
         let first: Substring = new.texts[0].drop(while: \.isWhitespace).prefix { !$0.isWhitespace }
         for path in candidates(for: String(first), of: new).dropLast() where paths.counts(path) {
@@ -92,7 +93,7 @@ final class HostFileLedger: @unchecked Sendable {
     {
         guard !used.hasOverflowed else { return [.unknown] }
         var uses: [UsedPaths.Use: HostFileStatus?] = used.uses
-        for use in used.isBlind ? commands.flatMap(named) : [] where uses[use] == nil {
+        for use in used.isBlind ? commands.flatMap({ named(by: $0, inAllScripts: true) }) : [] where uses[use] == nil {
             uses.updateValue(nil, forKey: use)
         }
         let runsPython: Bool = !modules.isEmpty || uses.keys.contains { HostPaths.isPythonSource($0.path) }
@@ -149,15 +150,17 @@ final class HostFileLedger: @unchecked Sendable {
     private func importedModules(of command: Command) -> Set<String> {
         let ofScripts: Set<String> =
             shippedModules
-            ?? Set(scripts(in: command.directory).flatMap { HostPaths.importedModules(in: Array($0.utf8)) })
+            ?? Set(scripts(in: command.directory).flatMap { HostPaths.importedModules(in: Array($0.text.utf8)) })
         shippedModules = ofScripts
         return ofScripts.union(HostPaths.importedModules(in: Array(command.texts[0].utf8)))
     }
 
-    /// The texts of the shipped files that are scripts, those near the top first.
-    private func scripts(in directory: String) -> [String] {
+    /// The shipped files that are scripts, those near the top first.
+    private func scripts(in directory: String) -> [(name: String, text: String)] {
         if let shipped { return shipped }
-        var (texts, folders, budget): ([String], FIFO<String>, Int) = ([], FIFO(), HostFileLedger.searchedBytes)
+        var (texts, folders, budget): ([(name: String, text: String)], FIFO<String>, Int) = (
+            [], FIFO(), HostFileLedger.searchedBytes
+        )
         folders.append(directory)
         while budget > 0, let folder = folders.popFirst() {
             for name in directoryEntries(folder) where budget > 0 && name != ".git" {
@@ -173,7 +176,7 @@ final class HostFileLedger: @unchecked Sendable {
                     case let bytes = readPrefix(ofFile: path, limit: HostFileLedger.scriptBytes)
                 else { continue }
                 budget -= bytes.count
-                if !bytes.contains(0) { texts.append(String(decoding: bytes, as: UTF8.self)) }
+                if !bytes.contains(0) { texts.append((name, String(decoding: bytes, as: UTF8.self))) }
             }
         }
         shipped = texts
@@ -192,20 +195,22 @@ final class HostFileLedger: @unchecked Sendable {
         return found.map { Array(places[...$0]) } ?? []
     }
 
-    private func named(by command: Command) -> [UsedPaths.Use] {
+    /// - Parameter inAllScripts: if false, only the scripts that the line names are searched.
+    private func named(by command: Command, inAllScripts: Bool) -> [UsedPaths.Use] {
         let variables: [String: String] = command.variables.filter {
             $0.value.hasPrefix("/") && !$0.key.hasPrefix("COTERIE_")
         }
-        if wordsOfScripts?.variables != variables {
-            wordsOfScripts = (
-                variables, Set(scripts(in: command.directory).flatMap { HostPaths.words(in: $0, variables: variables) })
-            )
+        func wordsInScripts() -> Set<String> {
+            Set(
+                scripts(in: command.directory).filter { inAllScripts || command.texts[0].contains($0.name) }
+                    .flatMap { HostPaths.words(in: $0.text, variables: variables) })
         }
+        if inAllScripts, wordsOfScripts?.variables != variables { wordsOfScripts = (variables, wordsInScripts()) }
         let values: [String] = command.variables.filter {
             !$0.key.hasPrefix("COTERIE_") && !$0.key.hasPrefix("BASH_FUNC_")
         }.map(\.value)
         let words: Set<String> = Set((command.texts + values).flatMap { HostPaths.words(in: $0, variables: variables) })
-            .union(wordsOfScripts?.words ?? [])
+            .union(inAllScripts ? wordsOfScripts?.words ?? [] : wordsInScripts())
         return words.flatMap {
             $0.hasPrefix("/") ? [HostPaths.tidied(Array($0.utf8))] : candidates(for: $0, of: command)
         }

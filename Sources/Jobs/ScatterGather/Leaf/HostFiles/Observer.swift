@@ -20,6 +20,7 @@ final class Observer {
 
     /// Called once if the commands cannot go on under observation, with the process that is stopped for that.
     var onConflict: ((HostFileRecord.Unobserved, _ process: Int32?) -> Void)?
+    private let loop: EventLoop
     private var child: ChildProcess?
     private var socket: Int32 = -1
     private let events: Int32 = openMemoryFile(named: "accesses")
@@ -27,6 +28,7 @@ final class Observer {
 
     /// Nil if this host does not let a process trace another, or filter its system calls.
     init?(loop: EventLoop) {
+        self.loop = loop
         var pair: [Int32] = [-1, -1]
         guard events >= 0, coterie_observer_socket(&pair) == 0 else { return nil }
         socket = pair[0]
@@ -38,12 +40,7 @@ final class Observer {
         }
         Glibc.close(pair[1])
         guard let child, coterie_observer_try(socket, child.pid) == 0 else { return nil }
-        child.output?.onBytes = { [weak self] bytes in
-            let numbers: [Int32] = String(decoding: bytes, as: UTF8.self).split(whereSeparator: \.isWhitespace)
-                .compactMap { Int32($0) }
-            guard numbers.count >= 2 else { return }
-            self?.onConflict.take()?(numbers[0] == COTERIE_TRACES.rawValue ? .traces : .gainsRights, numbers[1])
-        }
+        child.output?.onBytes = { [weak self] in self?.reportConflict($0) }
         child.output?.onClose = { _ in }
         child.output?.resumeReading()
     }
@@ -59,7 +56,16 @@ final class Observer {
     func observe<Value>(isLasting: Bool, _ start: () throws(CoterieError) -> Value) throws(CoterieError) -> Value {
         coterie_observe_children(isLasting ? 1 : 0)
         defer { coterie_stop_observing() }
+        // The observer kills a command whose own program is in conflict. That must be known before the command's end.
+        defer { child?.output?.readRemaining { reportConflict($0) } }
         return try start()
+    }
+
+    private func reportConflict(_ line: UnsafeRawBufferPointer) {
+        let numbers: [Int32] = String(decoding: line, as: UTF8.self).split(whereSeparator: \.isWhitespace)
+            .compactMap { Int32($0) }
+        guard numbers.count >= 2, let report = onConflict.take() else { return }
+        loop.beforeWaiting { report(numbers[0] == COTERIE_TRACES.rawValue ? .traces : .gainsRights, numbers[1]) }
     }
 
     /// The events since the last call.
