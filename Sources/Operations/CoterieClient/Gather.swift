@@ -184,6 +184,8 @@ public struct GatherStatus: Hashable, Sendable {
     public var sourceWarnings: [String]
     /// What keeps shards from continuing at their checkpoints, such as a file that they never make.
     public var checkpointWarnings: [String]
+    /// Which of the hosts' files have made shards run again, and what the cache cannot see.
+    public var cacheNotices: [String]
 
     init(_ handle: JobHandle) {
         let progress = handle.job.progress(now: handle.logTime)
@@ -193,6 +195,7 @@ public struct GatherStatus: Hashable, Sendable {
         submittedAt = handle.job.submittedAt
         sourceWarnings = handle.job.sourceWarnings()
         checkpointWarnings = handle.job.checkpointWarnings
+        cacheNotices = handle.job.cacheNotices
         failures = progress.failures.map {
             Failure(
                 shard: $0.shard, node: $0.node, error: $0.error, standardError: $0.standardError,

@@ -159,6 +159,8 @@ package struct GatherWait: ParsableCommand {
             var cacheNotices: Set<String> = []
             func warnOfCheckpoints(in gather: JSONValue) {
                 checkpoints.fresh(gather.list("checkpointWarnings").compactMap(\.stringValue)).forEach(writeWarning)
+            }
+            func sayCacheNotices(in gather: JSONValue) {
                 for case .string(let notice) in gather.list("cacheNotices") where cacheNotices.insert(notice).inserted {
                     writeError("coterie: " + notice)
                 }
@@ -167,6 +169,7 @@ package struct GatherWait: ParsableCommand {
                 if !Invocation.options.json {
                     restarts.report(gather)
                     warnOfCheckpoints(in: gather)
+                    sayCacheNotices(in: gather)
                 }
                 guard let waiting = gather["waiting"], waiting != said, !Invocation.options.json else { return }
                 said = waiting
@@ -174,6 +177,7 @@ package struct GatherWait: ParsableCommand {
                 writeError("coterie: \(GatherReport.waiting(blockers, id: id))")
             }
             end = await ClusterAPI(client, loop).addingLabels(to: end)
+            if !Invocation.options.json { sayCacheNotices(in: end) }
             Invocation.show(end, human: GatherText.line)
             if !Invocation.options.json { end.list("sourceWarnings").compactMap(\.stringValue).forEach(writeWarning) }
             await GatherText.explain(end, ClusterAPI(client, loop))

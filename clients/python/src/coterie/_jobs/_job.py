@@ -256,6 +256,7 @@ class Job(Retrier):
                     message = f"job {self.id}: files of shard {result.shard} were discarded: {result.discarded} ({remedy})"
                     warnings.warn(message, JobWarning, stacklevel=3)
                 yield result
+        wait_log.log_cache_notices(stream.end)
         if stream.end["state"] not in ("succeeded", "partial"):
             wait_log.warn_of_checkpoints(stream.end)
             raise self._failure(transport, stream.end)
