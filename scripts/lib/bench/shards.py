@@ -1,4 +1,4 @@
-"""Measures what a short shard costs under the default rules, on one node. Needs root, and takes about two minutes.
+"""Measures what a short shard costs under the default rules, on one node. Needs root, and takes about three minutes.
 
 Each figure is the difference between a long job and a short one, so it leaves out the job's start. The variants take turns in
 each round, and a ratio is the median of the rounds' ratios.
@@ -6,6 +6,7 @@ each round, and a ratio is the median of the rounds' ratios.
 
 import contextlib
 import statistics
+import subprocess
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -16,7 +17,7 @@ from bench.costs import cpu_seconds
 from bench.options import parse_with_previous
 from bench.report import report
 from bench.rows import Row
-from cluster import Client, Cluster, Failure, new_parser
+from cluster import REPOSITORY, Client, Cluster, Failure, new_parser
 from engine_gates.common import await_no_pods
 
 #: The shards of the short job. After them, a leaf has settled on how it finds a shard's changes.
@@ -107,14 +108,29 @@ def files(programs: Path, size: Size, *, is_like_ssh: bool) -> Iterator[Row]:
         yield median_row(f"a shard's CPU time with {size.files:,} {name} files / without", ratios, most=1.3)
 
 
+def observed(programs: Path, size: Size) -> Iterator[Row]:
+    """With --like-ssh, because a sandbox may not see the tests' Python."""
+    lines = {"a short command": ("seq 1", size.commands, 1.5),
+             "import scipy.stats": (f"{REPOSITORY}/.build/pytest/bin/python -c 'import scipy.stats; print(1)'", 10, 1.15)}
+    with node(programs, is_like_ssh=True) as client:
+        for name, (line, count, most) in lines.items():
+            words, ratios = ("--parallel=1", "--leaf", line), []
+            for _ in range(size.rounds):
+                plain, cached = (job_cost(client, count, *words, *flags).cpu_seconds for flags in ((), ("--cache", "--refresh")))
+                ratios.append(cached / plain)
+            yield median_row(f"{name}, CPU time of a whole job with --cache / without", ratios, most=most)
+
+
 def main() -> int:
     parser = new_parser(__doc__)
     parser.add_argument("--quick", action="store_true", help="small counts, to try the benchmark itself")
     options = parse_with_previous(parser)
     size = QUICK if options.quick else FULL
+    subprocess.run([REPOSITORY / "scripts/test-python", "--install-only"], check=True, timeout=1800)
     cpu_seconds()
     return report({
         "short commands": lambda programs: commands(programs, options.previous, size),
         "files in the sandbox": lambda programs: files(programs, size, is_like_ssh=False),
         "files with --like-ssh": lambda programs: files(programs, size, is_like_ssh=True),
+        "observed for the cache": lambda programs: observed(programs, size),
     }, options.binaries)
