@@ -234,3 +234,41 @@ def test_a_retry_needs_no_input_that_was_left_out(new_cluster):
         # One combination of the second folder has no result, so that folder is stored.
         assert shown["reused"] == 3 and FILE_BYTES < shown["bytesIn"] < 1.1 * FILE_BYTES, shown
         assert jobs.client.run("gather", "retry", "second", "--leaf", "cat $1/* | wc -c").split() == [str(FILE_BYTES)] * 4
+
+
+@pytest.mark.long
+def test_held_results_are_merged_and_delivered_like_others(new_cluster):
+    with new_cluster(1) as cluster:
+        jobs, top = Reruns(cluster), cluster.directory
+        fill(top / "in", 3)
+        (top / "rows.csv").write_text("name,data\na,in/00\nb,in/01\na,in/00\n")
+        flags = "--cache", "--rows", "rows.csv", "--file-column", "data", "--merge", "sort", "--leaf", f"echo $name {MARK}"
+        assert jobs.run(*flags) == [0, 1, 2]
+        assert jobs.run(*flags) == []
+        assert len(set(jobs.lines)) == 3 and jobs.stored < 100
+
+        flags = "--cache", "--in-place", "--files", "in/0?", "--leaf", f'echo {MARK} > "$1.mark"'
+        jobs.run(*flags)
+        marks = {path: path.read_text() for path in (top / "in").glob("*.mark")}
+        for path in marks:
+            path.unlink()
+        assert jobs.plan(*flags)[0] == {} and not list((top / "in").glob("*.mark"))
+        jobs.run(*flags)
+        assert len(marks) == 3 and {path: path.read_text() for path in marks} == marks and jobs.stored < 100
+
+
+@pytest.mark.long
+def test_a_damaged_copy_of_a_project_is_passed_over(new_cluster):
+    with new_cluster(3) as cluster:
+        jobs, top = Reruns(cluster), cluster.directory
+        fill(top / "project", 2)
+        settle()
+        flags = "--index", "1", "--workdir", "project", "--leaf", "cat * | cksum"
+        jobs.run(*flags)
+        copies = {path.name: path for node in cluster.nodes for path in (node.data / "content").glob("*/*") if path.stat().st_size > 1e6}
+        assert copies
+        for path in copies.values():
+            flip(path, 5_000)
+        # A merge unpacks the files anew.
+        assert jobs.run(*flags, "--merge", "cat > /dev/null; cat * | cksum") == []
+        assert jobs.read < FILE_BYTES
