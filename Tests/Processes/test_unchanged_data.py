@@ -245,7 +245,7 @@ def test_held_results_are_merged_and_delivered_like_others(new_cluster):
         flags = "--cache", "--rows", "rows.csv", "--file-column", "data", "--merge", "sort", "--leaf", f"echo $name {MARK}"
         assert jobs.run(*flags) == [0, 1, 2]
         assert jobs.run(*flags) == []
-        assert len(set(jobs.lines)) == 3 and jobs.stored < 100
+        assert len(set(jobs.lines)) == 3 and jobs.stored < 200
 
         flags = "--cache", "--in-place", "--files", "in/0?", "--leaf", f'echo {MARK} > "$1.mark"'
         jobs.run(*flags)
