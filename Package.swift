@@ -129,6 +129,7 @@ let jobs = inFolder(
             name: "JobFiles",
             dependencies: [
                 "CCompression", "CPlatform", "Model", "Wire", "Security", "EventLoop", "Transport", "ScatterCore",
+                "ScatterJobs",
             ]),
         .target(name: "ScatterCore", dependencies: ["CPure", "Model", "Wire", "ShellLines", "ScatterJobs"]),
         .target(
