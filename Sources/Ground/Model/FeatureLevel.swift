@@ -109,4 +109,6 @@ public enum FeatureLevel {
     public static let watchedStarts: Int = 8
     /// A job may return what its shards change in their working directories.
     public static let inPlaceJobs: Int = 8
+    /// A client may commit cached results before the input, and ask the cache about a job that it does not create.
+    public static let heldResults: Int = 8
 }

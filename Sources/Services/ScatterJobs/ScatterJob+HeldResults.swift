@@ -36,8 +36,3 @@ extension ScatterJob {
         return .done
     }
 }
-
-extension FeatureLevel {
-    /// A client may commit cached results before the input, and ask the cache about a job that it does not create.
-    public static let heldResults: Int = 8
-}
