@@ -209,7 +209,8 @@ final class CommandRunner: ShardRunner {
             }
             try keeper.begin { [weak self, workspace] in
                 self?.process?.output.count ?? 0 > 0
-                    ? "standard output" : workspace.firstReturnedFile.map { "$COTERIE_OUT/\($0.text)" }
+                    ? "standard output"
+                    : workspace.firstReturnedFile.map { "$COTERIE_OUT/\($0.text)" } ?? self?.inPlace?.firstChange
             }
         }
         let texts: [String] = if case .text(let text) = first { [spec.leaf, text] } else { [spec.leaf] }

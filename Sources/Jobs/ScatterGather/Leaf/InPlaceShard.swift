@@ -39,10 +39,7 @@ final class InPlaceShard: @unchecked Sendable {
 
     /// The files to return, with those of `$COTERIE_OUT`, and what the shard had found in their places.
     func collect() throws(CoterieError) -> Changes {
-        var changed: Set<RawPath> = []
-        for path in workspace.changedEntries() where !path.ancestors.contains(where: isCache) {
-            try search(path, &changed)
-        }
+        var changed: Set<RawPath> = try changedPaths()
         changed.formUnion(changed.flatMap(\.ancestors))
         let tree = try ProjectTree(output: workspace.output, changed: changed.map(\.text), in: workspace.directory)
         var given: GivenFiles = GivenFiles()
@@ -67,6 +64,23 @@ final class InPlaceShard: @unchecked Sendable {
             given.files[Array(path.text.utf8)]?.isDeleted = true
         }
         return (tree.files, given, [])
+    }
+
+    /// A file that the running shard has created, changed or deleted, and which a checkpoint would not bring back.
+    var firstChange: String? {
+        guard let changed = try? changedPaths() else { return "its directory" }
+        let nextVersion: RawPath? = checkpoint.map { RawPath($0.text + ".tmp") }
+        return
+            (changed.first { $0 != nextVersion && PathStatus(work / $0)?.isDirectory != true }
+            ?? inputs.keys.first { PathStatus(work / $0) == nil })?.text
+    }
+
+    private func changedPaths() throws(CoterieError) -> Set<RawPath> {
+        var changed: Set<RawPath> = []
+        for path in workspace.changedEntries() where !path.ancestors.contains(where: isCache) {
+            try search(path, &changed)
+        }
+        return changed
     }
 
     private func search(_ path: RawPath, _ changed: inout Set<RawPath>) throws(CoterieError) {
