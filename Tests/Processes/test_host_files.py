@@ -88,7 +88,7 @@ def tools_job(client, host):
     commands = {
         "script": "tool", "static": f"{host}/static {host}/data", "library": f"{host}/dynamic",
         "module": "python3 -c 'import helper; print(helper.WORD)'", "variable": 'cat "$REFERENCE"',
-        "absent": f"cat {host}/later 2>/dev/null || true", "listing": f"ls {host}/folder", "link": f"cd {host}/current; cat genome",
+        "absent": f"cat {host}/later 2>/dev/null || true", "listing": f"ls -p {host}/folder", "link": f"cd {host}/current; cat genome",
     }
     script(client.directory / "run", "#!/bin/bash\ncase $1 in\n" + "".join(f"{name}) {line};;\n" for name, line in commands.items()) + "esac\n")
     return Job(client, commands, "--file=run", f"--env=REFERENCE={host}/reference", f"--env=PYTHONPATH={host}/lib/site-packages",
@@ -115,6 +115,7 @@ def test_exactly_the_shards_that_used_a_changed_file_run(new_cluster, host):
             ("absent", "later has appeared", lambda: (host / "later").write_text("here")),
             ("absent", "later is gone", (host / "later").unlink),
             ("listing", "folder has changed", (host / "folder/b").touch),
+            ("listing", "folder has changed", lambda: ((host / "folder/b").unlink(), (host / "folder/b").mkdir())),
             ("link", "current has changed", lambda: ((host / "current").unlink(), (host / "current").symlink_to("v2"))),
         ]
         for name, what, change in changes:

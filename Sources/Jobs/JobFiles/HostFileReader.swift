@@ -133,7 +133,10 @@ package struct HostFileReader: Sendable {
         guard let entries = path.withPath({ listDirectory($0) }) else { return [] }
         let names: [[UInt8]] =
             modules.map { HostPaths.entries(entries.map(\.name), providing: $0).map { Array($0.utf8) + [0] } }
-            ?? entries.filter { $0.name != "__pycache__" }.map { $0.rawName.map { UInt8(truncatingIfNeeded: $0) } }
+            ?? entries.filter { $0.name != "__pycache__" }.map {
+                // Programs such as `find` take an entry's kind from the list.
+                $0.rawName.map { UInt8(truncatingIfNeeded: $0) } + [UInt8(truncatingIfNeeded: $0.type)]
+            }
         return digest(of: Array(names.sorted { $0.lexicographicallyPrecedes($1) }.joined()))
     }
 

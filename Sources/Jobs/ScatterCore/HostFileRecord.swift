@@ -76,8 +76,6 @@ public struct HostFilePacker: Sendable {
     private var lastingRest: [HostFile] = []
     /// Parts of earlier attempts, the last used first.
     private var known: [Part] = []
-    /// The files of the last attempt that no known part had.
-    private var lastRest: Set<HostFile> = []
 
     public init(digest: @escaping @Sendable ([UInt8]) -> ContentDigest) { self.digest = digest }
 
@@ -104,8 +102,8 @@ public struct HostFilePacker: Sendable {
             rest.subtract(part.files)
             used.append(part)
         }
-        // What two attempts in a row have in common will probably come again.
-        let common: Set<HostFile> = rest.intersection(exchange(&lastRest, with: rest))
+        // What two attempts have in common will probably come again.
+        let common: Set<HostFile> = rest.filter { file in others.contains { $0.files.contains(file) } }
         for group in [common, rest.subtracting(common)] where !HostFilePacker.isSmall(rest) && !group.isEmpty {
             used.append(part(group))
             rest.subtract(group)
