@@ -200,7 +200,13 @@ def test_setups_caches_shipped_files_folders_and_later_stages(folder):
     assert "reused 2 of 2" in folder.deliver("command", third)
     expected = {"tool": "tool", "notes": "notes+1", "results/one": "a", "results/two": "b"}
     assert (folder.texts, sorted(os.listdir(folder.top)), os.listdir(folder.top / "in")) == (expected, ["in", "notes", "results", "tool"], [])
-    folder.client.run("scatter", "--in-place", "--from", second, "--files", "results/*", "--leaf", 'mv "$1" "$1.z"')
+    stage = ("scatter", "--in-place", "--from", second, "--files", "results/*", "--leaf", 'mv "$1" "$1.z"')
+    assert f"first: coterie gather attach {second}" in folder.client.attempt(*stage).stderr
+    later = folder.client.run(*stage, "--detach").strip()
+    for how in CLIENTS:
+        assert "are not in place yet" in folder.deliver(how, later, fails=True)
+    folder.client.run("gather", "attach", second)
+    folder.deliver("command", later)
     assert sorted(os.listdir(folder.top / "results")) == ["one.z", "two.z"]
     folder.client.run("scatter", "--cache", "--files", "tool", "--leaf", "cat")
     assert "--in-place" in folder.scatter("tool", "cat", "--cache").stderr
@@ -237,8 +243,27 @@ def test_the_same_command_continues(folder, ending):
     until("the first file is delivered", (folder.top / "a.copy").exists)
     process.send_signal(ending)
     process.wait(TIMEOUT)
-    assert "which was interrupted" in folder.scatter(*words).stderr
+    assert "was interrupted" in folder.scatter(*words, "--dry-run").stderr
+    assert "which was interrupted" in folder.scatter(*words[:2], "--parallel=2", "--retries=1").stderr
     assert folder.texts == {name + suffix: "xx" for name in "abc" for suffix in ("", ".copy")}
+
+
+@pytest.mark.parametrize(("step", "expected"), [("echo $n >>out", {"a": "x", "out": "1\n2\n"}), ("echo $n >>a", {"a": "x1\n2\n"}),
+                                                ("[ $n = 1 ] || echo $first >out", {"a": "x", "out": "2\n"})])
+def test_a_checkpoint_loses_no_earlier_change(folder, step, expected):
+    """The first attempt fails after one step. Only a shard that had changed nothing continues."""
+    leaf = (f'first=$(($(cat state 2>/dev/null || echo 0) + 1)); for n in $(seq $first 2); do {step}; '
+            'echo $n >state.tmp; mv state.tmp state; [ $COTERIE_ATTEMPT != 1 ] || { touch state.tmp; exit 1; }; done')
+    folder.begin({"a": "x"}).scatter("a", leaf, "--checkpoint=state")
+    assert folder.texts == expected
+
+
+def test_root_leaves_a_changed_file_to_its_owner(folder):
+    for how in CLIENTS:
+        os.chown(folder.begin({"a": "x"}).top / "a", 1234, 1235)
+        folder.run(how, "a", DOUBLE)
+        status = (folder.top / "a").stat()
+        assert (folder.texts, status.st_uid, status.st_gid) == ({"a": "xx"}, 1234, 1235)
 
 
 def listing(top):

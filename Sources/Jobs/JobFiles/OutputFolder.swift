@@ -336,7 +336,7 @@ package final class OutputFolder: @unchecked Sendable {
         return suffix
     }
 
-    /// Gives a regular file a mode, and the group of `old`. Disks without modes refuse these calls.
+    /// Gives a regular file a mode, and the group of `old`, and as root also its owner. Disks without modes refuse these calls.
     static func setAccess(of name: String, in directory: Int32, to wanted: mode_t, like old: stat) {
         var new: stat = stat()
         guard old.kind == S_IFREG, fstatat(directory, name, &new, AT_SYMLINK_NOFOLLOW) == 0, new.kind == S_IFREG else {
@@ -348,6 +348,7 @@ package final class OutputFolder: @unchecked Sendable {
             mode &= 0o707 | (old.permissions & 0o7) << 3
         }
         if mode != new.permissions { fchmodat(directory, name, mode, 0) }
+        if new.st_uid != old.st_uid { _ = fchownat(directory, name, old.st_uid, .max, AT_SYMLINK_NOFOLLOW) }
     }
 
     private func shown(_ place: [String]) -> String { ([path] + place).joined(separator: "/").debugDescription }

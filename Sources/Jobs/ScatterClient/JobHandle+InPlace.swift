@@ -25,6 +25,16 @@ extension PlaceRecord {
         }
         return root
     }
+
+    /// A stage changes the folder as its in-place sources leave it, so theirs must be delivered first. Blocks.
+    package static func requireDelivered(sourcesOf spec: ScatterGatherSpec) throws(CoterieError) {
+        for source in spec.eachJobs + [spec.fromJob].compactMap({ $0 })
+        where try PlaceRecord(of: source, tag: nil, in: UploadedFiles.folder)?.hasEnded == false {
+            throw CoterieError(
+                .conflict, "the changes of gather \(source) are not in place yet, and this job builds on them",
+                hint: "first: coterie gather attach \(source)")
+        }
+    }
 }
 
 extension JobHandle {
@@ -50,7 +60,7 @@ extension JobHandle {
     package func folder(named: OutputFolder?) async throws(CoterieError) -> OutputFolder? {
         var folder: OutputFolder? = named
         if job.spec.inPlace {
-            folder = try await loop.blocking { [id, tag = job.placeTag] in
+            folder = try await loop.blocking { [id, tag = job.placeTag, spec = job.spec] in
                 Result { () throws(CoterieError) -> OutputFolder? in
                     let record: PlaceRecord? =
                         named == nil ? try PlaceRecord(of: id, tag: tag, in: UploadedFiles.folder) : nil
@@ -61,6 +71,7 @@ extension JobHandle {
                                 .notFound, "the inputs of gather \(id) were in \(record.root), which is gone",
                                 hint: "name another folder for its files")
                         }
+                        try PlaceRecord.requireDelivered(sourcesOf: spec)
                         try record.lock()
                         folder = try OutputFolder(path: record.root)
                     }

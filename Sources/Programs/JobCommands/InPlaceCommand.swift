@@ -32,7 +32,14 @@ final class InPlaceCommand {
         display = try JobDisplay(output, client: client, loop: loop)
         let readsInput: Bool = !spec.takesInputFromJob && !spec.shardsAreFiles && Sharder.readsInput(spec.sharder)
         readsStandardInput = readsInput && source.input ?? "-" == "-" || source.rows == "-"
-        command = try CommandRecord(of: [absolutePath(".")] + Invocation.options.rest, in: UploadedFiles.folder)
+        command = try CommandRecord(of: spec, source)
+    }
+
+    /// For a dry run, which shows all inputs that match now.
+    static func warnIfInterrupted(_ spec: ScatterGatherSpec, _ source: SourceFlags) throws(CoterieError) {
+        guard let record = try CommandRecord(of: spec, source).place(), !record.hasEnded else { return }
+        writeWarning(
+            "the same command was interrupted, so it would first finish that job, and leave out what that has done")
     }
 
     /// Whether each shard is a local file or folder, and needs no other one's result.
@@ -42,8 +49,8 @@ final class InPlaceCommand {
 
     /// Delivers the rest of the command's last job, if that was interrupted. Returns whether a new job must follow.
     func finishInterruptedRun() async throws -> Bool {
-        guard let record = try readRecord(), !record.hasEnded else { return true }
-        try readRecord()?.lock()
+        guard let record = try command.place(), !record.hasEnded else { return true }
+        try command.place()?.lock()
         let handle: JobHandle? = try await openJob()
         defer { handle?.close() }
         if let handle, !handle.job.state.isTerminal, !handle.job.isSubmitted {
@@ -59,7 +66,7 @@ final class InPlaceCommand {
                 "gather \(command.id) of the same command was interrupted after it had changed files, and is gone")
         }
         guard canLeaveOutInputs else { return try conclude(handle) }
-        earlier = try readRecord()
+        earlier = try command.place()
         try earlier?.lock()
         let delivery = try InPlaceDelivery(
             root: record.root, job: record.tag, record: earlier, state: UploadedFiles.folder)
@@ -79,10 +86,6 @@ final class InPlaceCommand {
         if finished != nil { writeError("coterie: scatter: running only the inputs that are left: \(inputs.count)") }
         try command.replace(id: id, tag: tag, inputs: inputs, done: finished ?? [])
         earlier = nil
-    }
-
-    private func readRecord() throws(CoterieError) -> PlaceRecord? {
-        command.id.isEmpty ? nil : try PlaceRecord(of: command.id, tag: command.tag, in: UploadedFiles.folder)
     }
 
     private func openJob() async throws(CoterieError) -> JobHandle? {
@@ -124,5 +127,23 @@ final class InPlaceCommand {
                 hint: "if that has other work, run the command again")
         }
         return false
+    }
+}
+
+extension CommandRecord {
+    /// Options such as `--parallel`, `--memory` and `--cache` do not make another command: people interrupt a job to change them.
+    fileprivate init(of spec: ScatterGatherSpec, _ source: SourceFlags) throws(CoterieError) {
+        let single: [String?] = [
+            absolutePath("."), spec.leaf, spec.merge, spec.setup, spec.image, "\(spec.sharder)", source.input,
+            source.rows, spec.fromJob,
+        ]
+        let lists: [[String]] = [
+            source.files, spec.eachJobs, spec.grid, spec.environment.map { "\($0)=\($1)" }.sorted(),
+        ]
+        try self.init(of: single.map { $0 ?? "" } + lists.flatMap { $0 + [""] }, in: UploadedFiles.folder)
+    }
+
+    fileprivate func place() throws(CoterieError) -> PlaceRecord? {
+        id.isEmpty ? nil : try PlaceRecord(of: id, tag: tag, in: UploadedFiles.folder)
     }
 }

@@ -132,6 +132,8 @@ package struct ScatterCommand: ParsableCommand {
         let changesInputs: Bool = spec.inPlace && output.out == nil && !dryRun
         let inPlace: InPlaceCommand? =
             changesInputs && !submission.detach ? try InPlaceCommand(spec, source, output, client, loop) : nil
+        if inPlace != nil { try PlaceRecord.requireDelivered(sourcesOf: spec) }
+        if dryRun, spec.inPlace, output.out == nil { try InPlaceCommand.warnIfInterrupted(spec, source) }
         guard try await inPlace?.finishInterruptedRun() ?? true else { return }
         let (plan, files, templateFile): LocalParts = try await loop.blocking {
             [spec, options, finished = inPlace?.finished, command = UnsafeTransfer(self)] in

@@ -14,7 +14,7 @@ package struct CommandRecord: Sendable {
     private var inputs: [[UInt8]] = []
     private let path: String
 
-    /// - Parameter words: the command line, and where it runs.
+    /// - Parameter words: what the command does, and where it runs.
     package init(of words: [String], in folder: String) throws(CoterieError) {
         path = "\(folder)/command+\(Fingerprint.of(text: words.joined(separator: "\0")).prefix(32))"
         for case let fields in try LineLog.lines(of: path).map({ $0.fields(2) }) where fields.count == 2 {

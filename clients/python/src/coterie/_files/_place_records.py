@@ -57,6 +57,7 @@ class PlaceRecord:
         #: Empty if this machine has no such record.
         self.root, self.tag = values.get("root", ""), values.get("job", "")
         self.time = int(values.get("time", 0))
+        self.is_pending = bool(self.root) and "ended" not in values
         self.applied = {int(value) for name, value in pairs if name == "applied"}
 
     @staticmethod

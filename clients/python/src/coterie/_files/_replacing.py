@@ -38,11 +38,15 @@ def create(staged: Path, mode: int, target: Path) -> IO[bytes]:
             # The members of another group had only the permissions of everybody. Disks without modes refuse this too.
             with contextlib.suppress(OSError):
                 os.fchmod(descriptor, new.st_mode & (0o707 | (old.st_mode & 0o7) << 3))
+    if old:
+        # Only root may keep another user's file theirs.
+        with contextlib.suppress(OSError):
+            os.fchown(descriptor, old.st_uid, -1)
     return open(descriptor, "wb")
 
 
 def set_access(path: Path, mode: int, like: os.stat_result | None = None) -> None:
-    """Gives a regular file a mode, and the group of `like`. Disks without modes refuse that."""
+    """Gives a regular file a mode, and the group of `like`, and as root also its owner. Disks without modes refuse that."""
     if is_windows() or not stat.S_ISREG((status := path.lstat()).st_mode):
         return
     if like and status.st_gid != like.st_gid:
@@ -53,6 +57,9 @@ def set_access(path: Path, mode: int, like: os.stat_result | None = None) -> Non
     if mode != status.st_mode & 0o777:
         with contextlib.suppress(OSError):
             path.chmod(mode)
+    if like and status.st_uid != like.st_uid:
+        with contextlib.suppress(OSError):
+            os.chown(path, like.st_uid, -1)
 
 
 def _are_equal(old: Path, new: Path) -> bool:

@@ -153,6 +153,10 @@ class Job(Retrier):
                 raise ValueError(f"this machine has not submitted job {self.id} in place, so its files need a directory")
             if not Path(directory := record.root).is_dir():
                 raise FileNotFoundError(f"the inputs of job {self.id} were in {directory}, which is gone: name another directory")
+            for source in status.get("sources", ()):
+                if source["use"] in ("each", "input") and PlaceRecord(source["id"]).is_pending:
+                    message = f"the changes of job {source['id']} are not in place yet, and this job builds on them"
+                    raise CoterieError("conflict", message, "first call save_files() of that job")
         with record.locked() if record else contextlib.nullcontext():
             folder = InPlaceFolder(directory, job_tag(status), record, self._inputs())
             try:
