@@ -269,6 +269,6 @@ def test_a_damaged_copy_of_a_project_is_passed_over(new_cluster):
         assert copies
         for path in copies.values():
             flip(path, 5_000)
-        # A merge unpacks the files anew.
+        # A merge unpacks the files again.
         assert jobs.run(*flags, "--merge", "cat > /dev/null; cat * | cksum") == []
         assert jobs.read < FILE_BYTES
