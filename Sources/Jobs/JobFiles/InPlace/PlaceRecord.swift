@@ -8,7 +8,7 @@ import EventLoop
 import Glibc
 import Model
 
-/// Calls block.
+/// Calls block. Make them on any thread, one at a time.
 package final class PlaceRecord: @unchecked Sendable {
     /// The absolute path without links.
     package private(set) var root: String = ""
