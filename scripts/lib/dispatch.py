@@ -21,6 +21,7 @@ COMMANDS = {
         "killed": ("bench.killed", "how long the locks and jobs of killed processes stay taken"),
         "queues": ("bench.queues", "queues beside NATS JetStream, and workers beside xargs"),
         "jobs": ("bench.jobs", "scatter jobs beside xargs, GNU parallel and Ray"),
+        "wide": ("bench.wide.main", "every feature through each interface, beside its peer, and ten hosts on shaped links"),
         "shards": ("bench.shards", "what a short shard costs, also with many shipped or set-up files"),
         "answers": ("bench.answers", "what the check of answers costs standing services, stream workers and stream leaves"),
         "engine": ("bench.engine", "the time of jobs on large hosts, on slow links and beside other users"),

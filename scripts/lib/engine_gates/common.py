@@ -12,6 +12,7 @@ import hosts
 from cluster import TIMEOUT, Client, Cluster, Failure, until
 
 LAPTOP = "laptop"
+LAPTOP_IP = hosts.NETWORK + "253"
 
 
 def shell(client: Client, command: str, *, prefix: Sequence[str] = (), seconds: float = TIMEOUT) -> str:
@@ -59,19 +60,19 @@ def laptop(cluster: Cluster) -> Iterator[Client]:
     try:
         hosts.run([*switch, "link", "add", f"port-{LAPTOP}", "type", "veth", "peer", "name", "eth0", "netns", namespace])
         hosts.run([*switch, "link", "set", f"port-{LAPTOP}", "master", "bridge", "up"])
-        hosts.run(["ip", "-n", namespace, "addr", "add", f"{hosts.NETWORK}253/24", "dev", "eth0"])
+        hosts.run(["ip", "-n", namespace, "addr", "add", f"{LAPTOP_IP}/24", "dev", "eth0"])
         hosts.run(["ip", "-n", namespace, "link", "set", "eth0", "up"])
         yield Client(cluster.programs, cluster.directory, cluster.nodes[0].address, cluster.inside(LAPTOP))
     finally:
         hosts.run(["ip", "netns", "delete", namespace])
 
 
-def shape(cluster: Cluster, megabits: int, names: Sequence[str] = ()) -> None:
+def shape(cluster: Cluster, megabits: int, names: Sequence[str] = (), burst_kilobytes: int = 256) -> None:
     """Limits both directions of the links of these hosts; by default, of all nodes."""
     for name in names or cluster.names:
         for place, device in ((name, "eth0"), ("switch", f"port-{name}")):
             hosts.run(cluster.inside(place, "tc", "qdisc", "replace", "dev", device, "root", "tbf",
-                                     "rate", f"{megabits}mbit", "burst", "256kb", "latency", "50ms"))
+                                     "rate", f"{megabits}mbit", "burst", f"{burst_kilobytes}kb", "latency", "50ms"))
 
 
 def traffic(cluster: Cluster, name: str) -> tuple[int, int]:

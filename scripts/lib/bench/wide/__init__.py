@@ -1,0 +1,1 @@
+"""scripts/bench wide. `main` lists the areas, and each has a module that yields its cases."""
