@@ -136,7 +136,7 @@ let jobs = inFolder(
             name: "ScatterClient",
             dependencies: [
                 "Model", "Wire", "Security", "EventLoop", "Scheduling", "ScatterJobs", "Protocol", "Client",
-                "Transport", "ScatterCore", "JobFiles",
+                "Transport", "Replicas", "ScatterCore", "JobFiles",
             ]),
         .target(
             name: "JobStores",

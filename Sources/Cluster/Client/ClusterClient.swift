@@ -68,6 +68,14 @@ public final class ClusterClient {
     /// answer in its place. Call it before the first request.
     public func stayWithGivenNodes() { book.isFixed = true }
 
+    /// A client with the same key for only this node of the cluster. It starts no relay if it cannot reach the node.
+    package func client(ofNodeAt address: SocketAddress) -> ClusterClient {
+        let client: ClusterClient = ClusterClient(
+            loop: loop, endpoints: [address], key: key, origin: "a member", timeout: timeout)
+        (client.book.cluster, client.book.isFixed, client.book.usesRoute) = (book.cluster, true, false)
+        return client
+    }
+
     /// Lets the requests of jobs that are under way wait for a lost network or leader, instead of timing out. With
     /// `coversAll`, all queries and commands without a deadline of their own wait for the network.
     package func waitForNetwork(_ wait: NetworkWait, coversAll: Bool, report: @escaping (String) -> Void) {

@@ -116,7 +116,7 @@ final class ConnectionFinder {
         }
         attempts[address] = opening
         timer.start(after: ConnectionFinder.headStart) { [weak self] in self?.next() }
-        opening.start()
+        opening.start(usesRoute: book.usesRoute)
     }
 
     private func endRound() {

@@ -17,6 +17,8 @@ final class EndpointBook {
     var cluster: String?
     /// If set, the client uses only the given addresses, and learns none from the cluster.
     var isFixed: Bool = false
+    /// Whether connections take the ``NodeDialer/route`` of the process, if it has one.
+    var usesRoute: Bool = true
     private(set) var preferred = 0
     private var lookupError: CoterieError?
     /// Whether any node has ever answered. If so, the cluster exists and may become reachable again.

@@ -25,9 +25,10 @@ package enum NodeDialer {
     }
 
     static func connect(
-        to address: SocketAddress, loop: EventLoop, then: @escaping (Result<ByteStream, UVError>) -> Void
+        to address: SocketAddress, usesRoute: Bool = true, loop: EventLoop,
+        then: @escaping (Result<ByteStream, UVError>) -> Void
     ) {
-        guard let route, !address.isUnix else { return connectDirectly(to: address, loop: loop, then: then) }
+        guard usesRoute, let route, !address.isUnix else { return connectDirectly(to: address, loop: loop, then: then) }
         route.connect(to: address, loop: loop, then: then)
     }
 }

@@ -50,8 +50,8 @@ final class OpeningConnection {
         timer = LoopTimer(loop: loop)
     }
 
-    func start() {
-        NodeDialer.connect(to: address, loop: loop) { [weak self] result in
+    func start(usesRoute: Bool = true) {
+        NodeDialer.connect(to: address, usesRoute: usesRoute, loop: loop) { [weak self] result in
             switch result {
             case .success(let stream):
                 guard let self, done != nil else { return stream.close() }

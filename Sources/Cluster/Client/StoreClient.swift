@@ -2,6 +2,7 @@
 import EventLoop
 import Model
 import Protocol
+import Transport
 import Wire
 
 public final class StoreClient {
@@ -11,13 +12,21 @@ public final class StoreClient {
     /// While this much of an answer is here, the node's confirmations wait behind its rest, and cannot pace an upload.
     private static let longAnswerBytes: Int = 64 << 10
 
+    /// Over a longer round trip, each of several streams needs so long to gain speed that one stream is quicker.
+    private static let nearRoundTrip: TimeSpan = .milliseconds(20)
+
     private struct Pending {
         var deadline: MonotonicTime
         /// How many bytes of the stream the node must receive to have the whole request.
         var endByte: Int
+        var onArrival: (() -> Void)?
         var continuation: CheckedContinuation<Result<Frame, CoterieError>, Never>
     }
 
+    /// Whether the stream leads straight to another machine nearby, through no relay or tunnel.
+    package private(set) var isNear: Bool = false
+    /// Whether an upload leaves room for other connections in the same tunnel: see ``Transport/UploadWindow``.
+    package var limitsUploads: Bool = true
     private let loop: EventLoop
     private let client: ClusterClient
     private let service: String
@@ -58,20 +67,31 @@ public final class StoreClient {
         dialling = LoopFuture(on: loop) { () throws(CoterieError) in try await self.dial() }
     }
 
-    /// Sends a request and returns the answer. Throws `unavailable` if the stream breaks; the request may then have
-    /// been carried out.
-    nonisolated(nonsending) public func send(_ request: [UInt8], attachment: [UInt8] = []) async throws(CoterieError)
-        -> [UInt8]
-    {
-        try await exchange(request, attachment: Payload(attachment)).bytes
-    }
-
-    /// Like ``send(_:attachment:)``, but keeps compressed forms.
-    nonisolated(nonsending) public func exchange(_ request: [UInt8], attachment: Payload) async throws(CoterieError)
-        -> Payload
-    {
+    nonisolated(nonsending) package func awaitOpen() async throws(CoterieError) {
         open()
         try await dialling?.value()
+    }
+
+    /// The node at the other end of the open stream.
+    package var node: NodeID? { stream?.node }
+
+    /// Whether the stream is open, and the node's heartbeats arrive.
+    package var isResponsive: Bool { stream != nil && loop.now - lastHeard < StoreClient.silence / 2 }
+
+    /// Sends a request and returns the answer. Throws `unavailable` if the stream breaks; the request may then have
+    /// been carried out.
+    /// - Parameter onArrival: called if the node confirms nearly all of the attachment before it answers.
+    nonisolated(nonsending) public func send(
+        _ request: [UInt8], attachment: [UInt8] = [], onArrival: (() -> Void)? = nil
+    ) async throws(CoterieError) -> [UInt8] {
+        try await exchange(request, attachment: Payload(attachment), onArrival: onArrival).bytes
+    }
+
+    /// Like ``send(_:attachment:onArrival:)``, but keeps compressed forms.
+    nonisolated(nonsending) public func exchange(
+        _ request: [UInt8], attachment: Payload, onArrival: (() -> Void)? = nil
+    ) async throws(CoterieError) -> Payload {
+        try await awaitOpen()
         guard let stream, let upload else { throw broken("is closed") }
         let compresses: Bool = streams.compresses && isRemote
         let packed: [UInt8]? = canCompress && compresses ? await attachment.packed(on: loop).frame : nil
@@ -94,7 +114,8 @@ public final class StoreClient {
             timer.start(every: .milliseconds(500)) { [weak self] in self?.checkDeadlines() }
         }
         let answer: Frame = try await withCheckedContinuation {
-            pending[channel] = Pending(deadline: loop.now + timeout, endByte: upload.writtenBytes, continuation: $0)
+            pending[channel] = Pending(
+                deadline: loop.now + timeout, endByte: upload.writtenBytes, onArrival: onArrival, continuation: $0)
         }.get()
         guard answer.kind == StoreProtocol.compressedKind else {
             return Payload(answer.payload, packing: compresses && canCompress ? .useless : .untried)
@@ -124,6 +145,7 @@ public final class StoreClient {
         (self.stream, canCompress) = (stream, false)
         (upload, isPaced) = (PacedUpload(to: stream), false)
         isRemote = stream.mayLeaveMachine(isDirect: client.hasDirectRoutes)
+        isNear = stream.directRoundTrip.map { $0 <= StoreClient.nearRoundTrip } ?? false
         decoder = FrameDecoder(limit: streams.frameBytes)
         stream.startBorrowing(
             onBytes: { [weak self] in self?.received($0) }, onEnd: { [weak self] in self?.interrupt("was closed") },
@@ -155,7 +177,7 @@ public final class StoreClient {
         } catch {
             interrupt("carried a malformed reply")
         }
-        upload?.isLimited = isPaced && decoder.pendingBytes < StoreClient.longAnswerBytes
+        upload?.isLimited = limitsUploads && isPaced && decoder.pendingBytes < StoreClient.longAnswerBytes
         upload?.send(now: loop.now)
     }
 
@@ -169,6 +191,11 @@ public final class StoreClient {
         // A confirmation may be one byte short.
         for (channel, request) in pending where more > 0 && request.endByte > upload.confirmedBytes + 1 {
             pending[channel]?.deadline = loop.now + timeout
+        }
+        // The end of a request is confirmed only with the next heartbeat.
+        for (channel, request) in pending where request.endByte <= upload.confirmedBytes + Confirmations.stepBytes {
+            pending[channel]?.onArrival = nil
+            request.onArrival?()
         }
     }
 

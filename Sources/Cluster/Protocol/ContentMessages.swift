@@ -4,7 +4,7 @@
 //
 // A client dials the store of one job, and its permission is checked for that job: knowing a digest gives no access to
 // a blob. The node then writes the blob's copies, or finds an existing copy, through streams to the replica service of
-// other nodes.
+// other nodes. A client may dial several nodes: see ``ContentRoutes``.
 import Model
 import ScatterJobs
 import Wire
@@ -111,6 +111,13 @@ public struct ContentRequest: TaggedRecord, Sendable {
         case confirm
         /// Between nodes: answers with the states of the host's files that `bytes` lists.
         case hostFiles
+        /// Answers with the job's ``ContentRoutes``.
+        case routes
+        /// Between nodes: like `get`, for a blob of shipped files. The holder serves `count` readers, and answers each
+        /// later one with the id of an earlier one. `relay` names the reader.
+        case share
+        /// Between nodes: answers with a blob that this node has asked for with `share`, once that has arrived.
+        case passOn
 
         public static var absent: Kind { .put }
     }
@@ -118,7 +125,7 @@ public struct ContentRequest: TaggedRecord, Sendable {
     public var kind: Kind
     public var blob: Blob
     public var contentClass: ContentClass
-    /// Only between nodes: the job's key and owner, and the node to which the request is addressed.
+    /// Between nodes: the job's key and owner, and the node to which the request is addressed. A client may name the key.
     public var node = NodeID.absent
     public var key: UInt64 = 0
     public var owner = ""
@@ -143,7 +150,8 @@ public struct ContentRequest: TaggedRecord, Sendable {
     /// If above 0, this number selects the nodes that store the copies, so that successive blobs rotate among the
     /// nodes. If 0, the copies go to this node and one more.
     public var stripe = 0
-    /// Only between nodes: further nodes, to which the receiver passes the `put` on.
+    /// Between nodes: further nodes, to which the receiver passes the `put` on. From a client: the holders that it
+    /// proposes for a stripe.
     public var relay: [NodeID] = []
     /// If not empty, the caller needs only the results of these shards. A `get` may then leave out the results of other
     /// shards, provided that the blob holds a whole batch of results.

@@ -4,6 +4,8 @@
 //     client ──wanted──▶ node      ──missing──▶ client        which of these blobs does the node not have?
 //     client ──put, bytes…──▶ node ──stored──▶ client
 //     client ──get──▶ node         ──bytes…──▶ client         as many bytes as the blob has
+//     node ──share──▶ holder       ──bytes… or elsewhere──▶   like `get`, but the holder may name an earlier reader
+//     node ──follow──▶ that reader ──bytes…──▶                the blob, while it is still arriving there
 //
 // The node handles messages in order, so its answer to an empty `wanted` between two `bytes` confirms those before it.
 // A failure ends the stream. Which name stands for which image is in the replicated state.
@@ -26,6 +28,10 @@ public enum ImageMessage: Hashable, Sendable {
     case bytes([UInt8])
     case stored
     case failure(CoterieError)
+    /// `reader` is the address of the node that asks, here and in the answer `elsewhere`.
+    case share(ContentDigest, reader: String)
+    case elsewhere(reader: String, size: UInt64)
+    case follow(ContentDigest, size: UInt64)
 
     public var encoded: [UInt8] {
         var writer = ByteWriter()
@@ -49,6 +55,18 @@ public enum ImageMessage: Hashable, Sendable {
         case .failure(let error):
             kind = 7
             error.encode(into: &writer)
+        case .share(let digest, let reader):
+            kind = 8
+            writer.string(digest.digits)
+            writer.string(reader)
+        case .elsewhere(let reader, let size):
+            kind = 9
+            writer.string(reader)
+            writer.varint(size)
+        case .follow(let digest, let size):
+            kind = 10
+            writer.string(digest.digits)
+            writer.varint(size)
         }
         return Frame(kind: kind, channel: 0, payload: writer.bytes).encoded
     }
@@ -63,6 +81,9 @@ public enum ImageMessage: Hashable, Sendable {
         case 5: self = .bytes(frame.payload)
         case 6: self = .stored
         case 7: self = .failure(try CoterieError(decoding: &reader))
+        case 8: self = .share(try reader.digest(), reader: try reader.string(max: 64))
+        case 9: self = .elsewhere(reader: try reader.string(max: 64), size: try reader.varint())
+        case 10: self = .follow(try reader.digest(), size: try reader.varint())
         default: throw .invalid(at: 0, what: "kind of message")
         }
     }

@@ -29,6 +29,13 @@ public struct ContentStore: Sendable {
         try NewBlob(digest, size: size, in: self, isVerified: false)
     }
 
+    /// The path of a blob, or of the file to which a call of ``add(_:size:)`` has written it last; nil if there is none.
+    public func path(ofArriving digest: ContentDigest) -> String? {
+        let partial: [Entry] = entries.filter { $0.name.hasSuffix("-" + digest.digits) }
+        guard access(path(digest), F_OK) != 0 else { return path(digest) }
+        return partial.min { $0.ageSeconds < $1.ageSeconds }.map { directory + "/" + $0.name }
+    }
+
     /// Stores bytes whose digest the caller has just computed.
     public func put(_ bytes: [UInt8], digest: ContentDigest) throws(CoterieError) {
         let blob = try NewBlob(digest, size: UInt64(bytes.count), in: self, isVerified: true)

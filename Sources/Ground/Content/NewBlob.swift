@@ -31,7 +31,7 @@ public final class NewBlob: @unchecked Sendable {
         self.digest = digest
         self.size = size
         self.store = store
-        temporary = ContentStore.temporaryPath(in: store.directory)
+        temporary = ContentStore.temporaryPath(in: store.directory) + (isVerified ? "" : "-" + digest.digits)
         descriptor = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
         guard descriptor >= 0 else { throw CoterieError(.failed, "cannot write to \(store.directory): \(errnoText())") }
     }

@@ -26,6 +26,7 @@ final class ContentController {
         repairer.schedule(every: .milliseconds(250)) { [self] in await turn() }
         repairer.schedule(every: .seconds(1)) {
             cache.restIfIdle()
+            copies.shipped.expire(now: loop.now)
             copies.disk.restIfIdle()
         }
         repairer.schedule(every: ContentController.scrubInterval) { [self] in await scrub() }

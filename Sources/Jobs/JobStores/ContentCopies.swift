@@ -27,7 +27,7 @@ final class ContentCopies {
     let hostFiles: HostFileChecker
     let name: String
     let peers: ReplicaPeers
-    /// Separate streams for writes that the receiver forwards to other nodes. On shared streams, such writes could
+    /// Separate streams for requests whose receiver waits for other nodes. On shared streams, such requests could
     /// deadlock waiting for each other.
     let relays: ReplicaPeers
     /// Separate streams for offers, which ask whether a node already has some data. If offers queued behind blobs, the
@@ -36,6 +36,7 @@ final class ContentCopies {
     private(set) var view: ContentView
     var machine: StoreMachine
     var speeds: LinkSpeeds = LinkSpeeds()
+    var shipped: ShippedBlobs = ShippedBlobs()
     let loop: EventLoop
     private let startedAt: MonotonicTime
     /// Recent advice by the key of its job. It examines all jobs, and writers repeat many times a second.
@@ -106,6 +107,8 @@ final class ContentCopies {
 
     /// Carries out a request on this node's own disk. A put answers with one byte: whether the file is new.
     func serveLocally(_ request: ContentRequest) async throws(CoterieError) -> Payload {
+        if request.kind == .share { return try await share(request) }
+        if request.kind == .passOn { return try await passOn(fetched: request) }
         let answer: [UInt8] = try await carryOut(request)
         guard request.kind == .get, request.count == 0, request.shards.isEmpty else { return Payload(answer) }
         return Payload(answer, packing: disk.frames.take(request.blob.digest, job: request.key))
@@ -161,7 +164,7 @@ final class ContentCopies {
         case .room: return disk.room.encoded
         case .hostFiles: return try await hostFiles.answer(request.bytes, on: name)
         case .confirm: if await disk.confirm(request.blob.digest, key: request.key) { return [] }
-        case .lookUp, .record: break
+        case .lookUp, .record, .routes, .share, .passOn: break
         }
         throw CoterieError(.notFound, "\(name) does not have this data")
     }
@@ -176,9 +179,7 @@ final class ContentCopies {
         try await exchange(request, with: id, for: job).bytes
     }
 
-    private func exchange(_ request: ContentRequest, with id: NodeID, for job: Job) async throws(CoterieError)
-        -> Payload
-    {
+    func exchange(_ request: ContentRequest, with id: NodeID, for job: Job) async throws(CoterieError) -> Payload {
         var request = request
         request.key = job.key
         request.owner = job.owner
@@ -186,8 +187,13 @@ final class ContentCopies {
         // Name the intended receiver, because another node may have taken over its address.
         request.node = id
         let began: MonotonicTime = loop.now
-        let answer: Payload = try await ([.offer, .room].contains(request.kind) ? offers : peers).send(
-            request.encoded, attachment: request.attachment, to: id)
+        let streams: ReplicaPeers =
+            switch request.kind {
+            case .offer, .room: offers
+            case .passOn: relays
+            default: peers
+            }
+        let answer: Payload = try await streams.send(request.encoded, attachment: request.attachment, to: id)
         speeds.note(request.bytes.count, to: id, took: loop.now - began, now: loop.now)
         return answer
     }
@@ -197,10 +203,12 @@ final class ContentCopies {
     /// - Parameters:
     ///   - holders: the nodes that already have the blob.
     ///   - isRepair: if true, nodes that are being emptied of job data get no new copy.
+    ///   - proposed: the nodes that a client wants for the stripe.
     ///   - announced: the digest that the bytes must have.
     func store(
         _ content: Payload, copies: Int, besides holders: [NodeID] = [], as contentClass: ContentClass, for job: Job,
-        pieces: [ContentPiece] = [], stripe: Int = 0, isRepair: Bool = false, announced: ContentDigest? = nil
+        pieces: [ContentPiece] = [], stripe: Int = 0, proposed: [NodeID] = [], isRepair: Bool = false,
+        announced: ContentDigest? = nil
     ) async throws(CoterieError) -> Blob {
         var request: ContentRequest = try await .put(naming: content, on: loop)
         var blob: Blob = request.blob
@@ -211,7 +219,8 @@ final class ContentCopies {
         let isSpread: Bool = stripe > 0
         let all: [NodeID] =
             isSpread
-            ? candidates(forStripe: stripe, of: job) : Array(ranked(candidates(for: digest), for: job).joined())
+            ? candidates(forStripe: stripe, of: job, proposed: proposed)
+            : Array(ranked(candidates(for: digest), for: job).joined())
         let nodes: [NodeID] = all.filter {
             !holders.contains($0) && (!isRepair || view.stores[$0]?.keepsCopies == true)
         }

@@ -1,8 +1,9 @@
-// Spreads a job's input over the nodes. The node that receives an upload sends each blob to only one other node, which
-// passes it on to the other nodes that get a copy. So an upload runs at the full speed of the network link, and each
-// node can later read its part of the input locally. Confined to the content store's event loop.
+// Spreads a job's input over the nodes, so that each can later read its part locally. A client that reaches them sends each
+// blob to one of its holders. Otherwise the node that receives the upload sends each blob to only one other node, which
+// passes it on. Either way an upload runs at the full speed of one link. Confined to the content store's event loop.
 import EventLoop
 import Model
+import NodeCore
 import Protocol
 import Replicas
 import ScatterJobs
@@ -12,12 +13,28 @@ extension ContentCopies {
     private static let notStored: UInt8 = 2
 
     /// The nodes for one stripe (a numbered part) of a job's input. The best-ranked nodes come first, rotated so that
-    /// successive stripes start at successive nodes, and then the other nodes.
-    func candidates(forStripe stripe: Int, of job: Job) -> [NodeID] {
-        let ranks: [[NodeID]] = ranked(([node] + peers.candidates(by: <)).sorted(), for: job)
-        guard let ring = ranks.first else { return [] }
-        let start: Int = (Int(job.key % 65_536) + stripe) % ring.count
-        return Array(ring[start...] + ring[..<start]) + ranks.dropFirst().flatMap { $0 }
+    /// successive stripes start at successive nodes, and then the other nodes. A client's proposal changes only the
+    /// order of the best-ranked ones.
+    func candidates(forStripe stripe: Int, of job: Job, proposed: [NodeID]) -> [NodeID] {
+        let ranks: [[NodeID]] = ranks(for: job)
+        let ring: [NodeID] = ranks.first?.rotated(toStripe: stripe, ofJob: job.key) ?? []
+        return ring.filter(proposed.contains) + ring.filter { !proposed.contains($0) } + ranks.dropFirst().joined()
+    }
+
+    private func ranks(for job: Job) -> [[NodeID]] { ranked(([node] + peers.candidates(by: <)).sorted(), for: job) }
+
+    /// - Parameter withAddresses: false for a pod, which reaches only its own node.
+    func routes(of record: ScatterJob, withAddresses: Bool) -> ContentRoutes {
+        var routes: ContentRoutes = ContentRoutes()
+        routes.spansMachines = view.peers.contains { !$0.address.isLoopback }
+        guard withAddresses, record.createdAtLevel >= FeatureLevel.directTransfers else { return routes }
+        routes.key = record.key
+        routes.copies = ContentPlan.copies(of: record.spec, members: view.members)
+        routes.ring = ranks(for: job(record)).first ?? []
+        routes.routes = view.peers.filter { $0.isAlive && view.stores[$0.id] != .worker }.map {
+            ContentRoutes.Route(node: $0.id, address: $0.address.description)
+        }
+        return routes
     }
 
     /// Sends a blob to the first node, which forwards it to the others. Returns the `put` answer of each node that has

@@ -25,6 +25,7 @@ final class ContentSession: StoreSession {
     private var results: [Blob] = []
     /// The blobs of the source that the root asked about last.
     private var sourceBlobs: SourceBlobs?
+    private var shipped: (run: Int, blobs: Int, layout: ShippedLayout)?
 
     init(
         loop: EventLoop, copies: ContentCopies, cache: ResultCache, authority: Authority,
@@ -51,7 +52,7 @@ final class ContentSession: StoreSession {
             if request.kind == .put { try await request.checkIntact(on: loop) }
             return try await copies.serveLocally(request)
         }
-        guard let record = copies.view.jobs[id], record.key == key else {
+        guard let record = copies.view.jobs[id], record.key == key, [0, key].contains(request.key) else {
             throw CoterieError(.notFound, "there is no gather \(id)")
         }
         if request.source != 0 { return Payload(try await answer(aboutSource: request, of: record)) }
@@ -65,6 +66,11 @@ final class ContentSession: StoreSession {
         let mayReuse: Bool = authority.jobOwner == record.owner
         switch request.kind {
         case .get:
+            if request.count == 0, record.createdAtLevel >= FeatureLevel.directTransfers, record.isOpen,
+                case let layout = layout(of: record), layout.contains(request.blob)
+            {
+                return try await copies.fetch(shipped: request.blob, layout: layout, for: owner)
+            }
             // A reference names only a digest, because holders change.
             var request: ContentRequest = request
             if let borrowed = record.borrowedBlob(request.blob.digest) { request.blob.holders = borrowed.holders }
@@ -79,8 +85,8 @@ final class ContentSession: StoreSession {
             let blob = try await copies.store(
                 content, copies: count, as: contentClass(of: request, size: content.bytes.count, for: record),
                 for: owner,
-                pieces: request.pieces,
-                stripe: request.stripe, announced: request.omitsPieces ? request.blob.digest : nil)
+                pieces: request.pieces, stripe: request.stripe, proposed: request.relay,
+                announced: request.omitsPieces ? request.blob.digest : nil)
             if request.contentClass == .result { remember(blob) }
             return Payload(blob.encoded)
         case .offer:
@@ -110,6 +116,10 @@ final class ContentSession: StoreSession {
             return Payload(try await cache.answer(lookup, for: record).encoded)
         case .link where mayReuse:
             return Payload(await copies.adopt(try request.digests(), copies: count, for: owner).encoded)
+        case .routes:
+            let isPod: Bool = if case .pod = authority { true } else { false }
+            return Payload(copies.routes(of: record, withAddresses: !isPod).encoded)
+        case .share, .passOn: throw CoterieError(.notAllowed, "only nodes pass shipped files on to each other")
         case .record, .outline: throw CoterieError(.badInput, "the request names no source")
         case .makeRoom, .room, .confirm: throw CoterieError(.notAllowed, "only nodes ask each other to make room")
         case .link, .hostFiles: throw CoterieError(.notAllowed, "only nodes ask each other for reused results")
@@ -168,6 +178,14 @@ final class ContentSession: StoreSession {
         let blobs = SourceBlobs(of: source)
         sourceBlobs = blobs
         return blobs
+    }
+
+    private func layout(of job: ScatterJob) -> ShippedLayout {
+        let count: Int = job.fileArchives.reduce(0) { $0 + $1.count }
+        if let shipped, shipped.run == job.run, shipped.blobs == count { return shipped.layout }
+        let layout: ShippedLayout = ShippedLayout(of: job)
+        shipped = (job.run, count, layout)
+        return layout
     }
 
     private var notOwner: CoterieError {

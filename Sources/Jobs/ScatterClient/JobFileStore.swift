@@ -71,10 +71,7 @@ extension JobHandle {
             Result { () throws(CoterieError) in try TreeRevision(of: directory, to: blobs.map(\.digest), from: earlier)
             }
         }.get()
-        let wanted: [Blob] = revision.wanted.map { blobs[$0] }
-        for (number, blob) in wanted.enumerated() {
-            if number + 1 < wanted.count { prefetch(wanted[number + 1]) }
-            let bytes = try await fetch(blob)
+        try await fetch(inOrder: revision.wanted.map { blobs[$0] }) { bytes throws(CoterieError) in
             try await loop.blocking { Result { () throws(CoterieError) in try revision.take(bytes) } }.get()
         }
         return try await loop.blocking { Result { () throws(CoterieError) in try revision.finish() } }.get()

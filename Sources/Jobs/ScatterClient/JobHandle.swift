@@ -13,6 +13,8 @@ import Wire
 public final class JobHandle {
     /// The maximum total size of the fetched blobs that are kept in memory.
     static let cacheBytes = 16 << 20
+    /// The most blobs of an archive that are fetched ahead.
+    private static let fetchLimit: Int = 16
     /// A watch starts by sending the whole record with each change. It switches to sending only revision numbers after
     /// this many updates, or once the record lists this many blobs of input and batches of results.
     private static let sentRecordLimit: Int = 32
@@ -59,6 +61,7 @@ public final class JobHandle {
     var wasLastBlobKnown: Bool = false
     /// When a write was last refused for lack of space.
     private(set) var refusedAt: MonotonicTime?
+    private var routes: LoopFuture<[UInt8]>?
     private var cache: [(blob: Blob, bytes: LoopFuture<[UInt8]>)] = []
 
     /// - Parameter timeout: how long the cluster, or stored data, may be unavailable; nil for no limit.
@@ -300,6 +303,14 @@ public final class JobHandle {
     /// Sends a request to the content store once.
     func content(_ request: ContentRequest) async throws(CoterieError) -> [UInt8] { try await backend.content(request) }
 
+    /// Whether the cluster has nodes on several machines. False if the node does not tell.
+    package func spansMachines() async -> Bool {
+        let routes: LoopFuture<[UInt8]> =
+            routes ?? LoopFuture(on: loop) { () throws(CoterieError) in try await self.content(.init(.routes)) }
+        self.routes = routes
+        return (try? ContentRoutes(encoded: await routes.value()))?.spansMachines ?? false
+    }
+
     /// Tries once to store a blob. Throws `tooLarge` if there is no room, and a transient error if there are too few
     /// nodes.
     public func tryToStore(_ request: ContentRequest) async throws(CoterieError) -> Blob? {
@@ -380,6 +391,26 @@ public final class JobHandle {
         }
         if hasOthers, batch.blobs.count == 1 { request.shards.insert(shards) }
         do { return try await download(request) } catch {
+            if error == loss { onLoss?(error) }
+            throw error
+        }
+    }
+
+    /// Passes on the bytes of these blobs in order, bypassing the handle's cache. It fetches from about all of their
+    /// holders at once, because other nodes read the same blobs at the same time.
+    func fetch(inOrder blobs: [Blob], _ take: ([UInt8]) async throws(CoterieError) -> Void) async throws(CoterieError) {
+        let ahead: Int = min(Set(blobs.flatMap(\.holders)).count + 1, JobHandle.fetchLimit)
+        var (rest, fetches): (ArraySlice<Blob>, FIFO<LoopFuture<[UInt8]>>) = (blobs[...], FIFO())
+        do throws(CoterieError) {
+            while true {
+                while fetches.count < ahead, let blob = rest.popFirst() {
+                    fetches.append(
+                        LoopFuture(on: loop) { () throws(CoterieError) in try await self.download(.init(.get, blob)) })
+                }
+                guard let next = fetches.popFirst() else { return }
+                try await take(next.value())
+            }
+        } catch {
             if error == loss { onLoss?(error) }
             throw error
         }

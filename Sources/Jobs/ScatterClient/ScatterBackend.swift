@@ -45,7 +45,7 @@ public final class ClusterBackend: ScatterBackend {
     private let loop: EventLoop
     private let client: ClusterClient
     private let id: String
-    private let store: StoreClient
+    private let store: HolderStreams
     private let timer: LoopTimer
     private var watching: WatchHandle?
     private var isClosed = false
@@ -54,9 +54,7 @@ public final class ClusterBackend: ScatterBackend {
         self.loop = loop
         self.client = client
         self.id = id
-        store = StoreClient(
-            loop: loop, client: client, service: ContentService.jobPrefix + id, speaking: ContentService.streams,
-            timeout: .seconds(300))
+        store = HolderStreams(loop: loop, client: client, job: id)
         timer = LoopTimer(loop: loop)
     }
 
@@ -78,7 +76,7 @@ public final class ClusterBackend: ScatterBackend {
     }
 
     public func content(_ request: ContentRequest) async throws(CoterieError) -> [UInt8] {
-        try await store.send(request.encoded, attachment: request.bytes)
+        try await store.send(request)
     }
 
     public func history() async throws(CoterieError) -> AttemptHistory {
@@ -118,7 +116,7 @@ public final class ClusterBackend: ScatterBackend {
 
     /// Opens the stream for the job's data in advance. The node keeps the stream waiting until the job
     /// exists.
-    package func dial() { store.open() }
+    package func dial() { store.home.open() }
 
     public func close() {
         isClosed = true

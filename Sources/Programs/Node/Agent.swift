@@ -249,10 +249,11 @@ public final class Agent {
             if try self?.serveLogs(service, link, authority) == true { return true }
             return try self?.serveScatter(service, link, authority) ?? false
         }
-        broker.onImageStream = { [weak self] stream, pending in
+        broker.onImageStream = { [weak self, readers = ImageReaders()] stream, pending in
             guard let self else { return stream.close() }
             _ = ImageConnection(
-                stream, pending: pending, loop: loop, store: ImageStore(directory: directory.imagesPath))
+                stream, pending: pending, loop: loop, store: ImageStore(directory: directory.imagesPath),
+                readers: readers)
         }
         broker.laterRefusal = { [weak self] in self?.core.refusalOfWaiting($0, by: $1) }
         broker.onExec = { [weak self] pod, submitter, stream, pending in
@@ -333,6 +334,10 @@ public final class Agent {
             var others = core.membership.members.filter { $0.state.isPresent && $0.id != self.directory.id }.shuffled()
             _ = others.partition { !self.core.condition(of: $0.id).isReachable }
             return others.map(\.address)
+        }
+        pods.images.sharingAddress = { [weak self] in
+            guard let self, core.usableLevel >= FeatureLevel.directTransfers else { return nil }
+            return core.membership.member(directory.id)?.address
         }
         pods.secret = { [weak self] in self?.core.secret(named: $0) }
         pods.podNetwork = { [weak self] in self?.core.podNetwork }

@@ -6,14 +6,29 @@ import Glibc
 import Images
 import Model
 import Protocol
+import Replicas
 import Transport
 import Wire
 
+/// The nodes that have lately asked this one for each blob.
+package final class ImageReaders {
+    /// A smaller blob is not worth the detour.
+    fileprivate static let smallestBlob: UInt64 = 1 << 20
+
+    fileprivate var trees: ReaderTrees<ContentDigest, String> = ReaderTrees(memory: .seconds(600))
+
+    package init() {}
+}
+
 /// The stream keeps this object alive as long as it is open. Confined to the event loop.
 package final class ImageConnection {
+    /// How long a blob that is arriving may stand still before its follower turns to a node that has all of it.
+    private static let stallLimit: TimeSpan = .seconds(10)
+
     private let stream: SecureStream
     private let loop: EventLoop
     private let store: ImageStore
+    private let readers: ImageReaders
     /// Registers the stream under its credential, so that a revocation can end the stream. Must live as long as the
     /// stream.
     private let entry: AnyObject?
@@ -23,8 +38,9 @@ package final class ImageConnection {
     private var isBusy = false
     private var isOver = false
 
-    package init(_ stream: SecureStream, pending: [UInt8], loop: EventLoop, store: ImageStore) {
+    package init(_ stream: SecureStream, pending: [UInt8], loop: EventLoop, store: ImageStore, readers: ImageReaders) {
         self.stream = stream
+        self.readers = readers
         self.loop = loop
         self.store = store
         entry = stream.whileOpen
@@ -103,45 +119,88 @@ package final class ImageConnection {
                 self.incoming = nil
                 stream.write(ImageMessage.stored.encoded)
             }
-        case .get(let digest):
-            work { () -> Result<(Reading, UInt64), CoterieError> in
-                let descriptor = open(store.blobPath(digest), O_RDONLY | O_CLOEXEC)
-                var info = stat()
-                guard descriptor >= 0, fstat(descriptor, &info) == 0 else {
-                    return .failure(CoterieError(.notFound, "this node does not have \(digest)"))
-                }
-                return .success((Reading(descriptor: descriptor), UInt64(info.st_size)))
-            } then: { [weak self] (file, size) in
-                self?.stream.write(ImageMessage.put(digest, size: size).encoded)
-                if size > 0 { self?.send(file) }
-            }
-        case .missing, .stored, .failure: finish()
+        case .get(let digest): serve(digest, to: nil)
+        case .share(let digest, let reader): serve(digest, to: reader)
+        case .follow(let digest, let size): follow(digest, size: size, since: loop.now)
+        case .missing, .stored, .failure, .elsewhere: finish()
         }
     }
 
     /// An open file, closed with its last user. Sendable, because the descriptor never changes.
     private final class Reading: Sendable {
         let descriptor: Int32
-        init(descriptor: Int32) { self.descriptor = descriptor }
+        let size: UInt64
+
+        init?(_ path: String?) {
+            guard let path, case let descriptor = open(path, O_RDONLY | O_CLOEXEC), descriptor >= 0 else { return nil }
+            var info: stat = stat()
+            fstat(descriptor, &info)
+            (self.descriptor, size) = (descriptor, UInt64(clamping: info.st_size))
+        }
+
         deinit { close(descriptor) }
     }
 
-    /// Sends the rest of a file, no faster than the client takes it.
-    private func send(_ file: Reading) {
+    /// - Parameter reader: the address of a node that passes the blob on to others.
+    private func serve(_ digest: ContentDigest, to reader: String?) {
+        work { [store] in
+            Reading(store.blobPath(digest)).map(Result.success)
+                ?? .failure(CoterieError(.notFound, "this node does not have \(digest)"))
+        } then: { [weak self] (file: Reading) in
+            guard let self else { return }
+            if let reader, file.size >= ImageReaders.smallestBlob,
+                let source = readers.trees.source(of: digest, for: reader, served: 2, now: loop.now)
+            {
+                return stream.write(ImageMessage.elsewhere(reader: source, size: file.size).encoded)
+            }
+            stream.write(ImageMessage.put(digest, size: file.size).encoded)
+            send(file.size, of: file, since: loop.now)
+        }
+    }
+
+    private func follow(_ digest: ContentDigest, size: UInt64, since: MonotonicTime) {
+        work { [store] in
+            .success(Reading(store.path(ofArriving: digest)))
+        } then: { [weak self] (file: Reading?) in
+            guard let self else { return }
+            guard let file else { return awaitMore(since: since) { $0.follow(digest, size: size, since: since) } }
+            stream.write(ImageMessage.put(digest, size: size).encoded)
+            send(size, of: file, since: loop.now)
+        }
+    }
+
+    /// Waits a moment for the process that writes a blob.
+    private func awaitMore(since: MonotonicTime, then: @escaping (ImageConnection) -> Void) {
+        guard loop.now - since < ImageConnection.stallLimit else {
+            return fail(CoterieError(.notFound, "the content has stopped arriving at this node"))
+        }
+        isBusy = true
+        loop.spawn { [weak self, loop] in
+            await loop.sleep(.milliseconds(20))
+            if let self, !isOver { then(self) }
+        }
+    }
+
+    /// Sends the next `count` bytes of a file, no faster than the client takes them.
+    /// - Parameter since: when the file last had more.
+    private func send(_ count: UInt64, of file: Reading, since: MonotonicTime) {
+        guard count > 0 else { return }
         work { () -> Result<[UInt8], CoterieError> in
-            var piece = [UInt8](repeating: 0, count: ImageMessage.pieceBytes)
+            var piece = [UInt8](repeating: 0, count: Int(min(count, UInt64(ImageMessage.pieceBytes))))
             let count = piece.withUnsafeMutableBytes { read(file.descriptor, $0.baseAddress, $0.count) }
             guard count >= 0 else { return .failure(CoterieError(.failed, "cannot read a blob: \(errnoText())")) }
             piece.removeLast(piece.count - count)
             return .success(piece)
         } then: { [weak self] piece in
-            guard let self, !piece.isEmpty else { return }
+            guard let self else { return }
+            guard !piece.isEmpty else { return awaitMore(since: since) { $0.send(count, of: file, since: since) } }
             stream.write(ImageMessage.bytes(piece).encoded)
-            guard stream.isCongested else { return send(file) }
+            let rest: UInt64 = count - UInt64(piece.count)
+            guard stream.isCongested, rest > 0 else { return send(rest, of: file, since: loop.now) }
             isBusy = true
-            stream.onDrain = { [weak self] in
+            stream.onDrain = { [weak self, loop] in
                 self?.stream.onDrain = nil
-                self?.send(file)
+                self?.send(rest, of: file, since: loop.now)
             }
         }
     }

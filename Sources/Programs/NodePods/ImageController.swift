@@ -67,6 +67,8 @@ package final class ImageController {
     var running: (() -> [PodSpec])?
     /// Addresses of the other nodes.
     package var nodes: (() -> [SocketAddress])?
+    /// The address at which other nodes can get what this one fetches; nil while some may be too old for that.
+    package var sharingAddress: (() -> SocketAddress?)?
     /// Called when an image has arrived or a retry is due. The receiver should call `prepare` again for waiting pods.
     var onChange: (() -> Void)?
     package var onLog: ((LogLevel, String) -> Void)?
@@ -170,6 +172,7 @@ package final class ImageController {
         if let digest, !job.isLost {
             words = ["image", "fetch", digest.description, "--data", directory.path]
             for address in nodes?() ?? [] { words += ["--from", address.description] }
+            if let own = sharingAddress?() { words += ["--sharing-at", own.description] }
         } else if digest == nil, let known = find?(reference.description) {
             words += ["--unless", known.manifest.description]
         }

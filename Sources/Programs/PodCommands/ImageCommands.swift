@@ -262,6 +262,7 @@ struct ImageFetch: ParsableCommand {
     @Argument(help: "The digest of the image's manifest.") var digest: String
     @Option(help: "The node's data directory.") var data: String
     @Option(name: .customLong("from"), help: "The address of another node.") var nodes: [String] = []
+    @Option(help: "This node's address, to which holders may refer other nodes.") var sharingAt: String?
 
     func run() throws {
         guard let digest = ContentDigest(digest) else { throw CoterieError(.badInput, "\(digest) is no digest") }
@@ -275,7 +276,7 @@ struct ImageFetch: ParsableCommand {
             return address
         }
         try Invocation.runLoop { loop in
-            let sources = ImageSources(nodes, key, loop)
+            let sources = ImageSources(nodes, key, loop, sharingAt: sharingAt)
             defer { sources.close() }
             try await sources.get(digest, into: store)
             guard let manifest = try store.manifest(digest) else { return }
@@ -318,46 +319,5 @@ extension ImageStore {
             removeTree(directory)
             throw error
         }
-    }
-}
-
-/// The other nodes from which blobs can be fetched; each may have only some of them. Confined to the event loop.
-private final class ImageSources {
-    private let loop: EventLoop
-    private let clients: [ClusterClient]
-    private var streams: [Int: ImageStream] = [:]
-    private var failures: Set<Int> = []
-
-    init(_ nodes: [SocketAddress], _ key: ClusterKey, _ loop: EventLoop) {
-        self.loop = loop
-        clients = nodes.map {
-            ClusterClient(loop: loop, endpoints: [$0], key: key, origin: "other nodes", timeout: .seconds(5))
-        }
-    }
-
-    func close() {
-        for stream in streams.values { stream.close() }
-        for client in clients { client.close() }
-    }
-
-    /// Fetches a blob from the first node that has it, unless it is here.
-    func get(_ digest: ContentDigest, into store: ImageStore) async throws(CoterieError) {
-        if store.hasBlob(digest) { return }
-        var problem: CoterieError?
-        for (index, client) in clients.enumerated() where !failures.contains(index) {
-            do throws(CoterieError) {
-                let stream = if let open = streams[index] { open } else { try await ImageStream.open(client, loop) }
-                streams[index] = stream
-                return try await stream.get(digest, into: store)
-            } catch {
-                // The node ends the stream after any failure, so the next blob needs a new one.
-                streams.removeValue(forKey: index)?.close()
-                if error.code != .notFound {
-                    failures.insert(index)
-                    problem = error
-                }
-            }
-        }
-        throw problem ?? CoterieError(.notFound, "no node has the content \(digest)", hint: "import the image again")
     }
 }

@@ -158,16 +158,22 @@ final class ImageStream {
         return count
     }
 
-    /// Fetches a blob from the node.
-    func get(_ digest: ContentDigest, into store: ImageStore) async throws(CoterieError) {
-        try await send(.get(digest))
-        guard case .put(digest, let size) = try await next() else { throw unexpected() }
+    /// Fetches a blob from the node, with a `get`, `share` or `follow`. Returns nil, unless the node names another source.
+    @discardableResult
+    func fetch(_ digest: ContentDigest, by request: ImageMessage, into store: ImageStore) async throws(CoterieError)
+        -> (reader: String, size: UInt64)?
+    {
+        try await send(request)
+        let answer: ImageMessage = try await next()
+        if case .share = request, case .elsewhere(let reader, let size) = answer { return (reader, size) }
+        guard case .put(digest, let size) = answer else { throw unexpected() }
         let blob = try store.add(ImageBlob(digest: digest, size: size))
         while !blob.isComplete {
             guard case .bytes(let bytes) = try await next() else { throw unexpected() }
             try await loop.blocking { Result { () throws(CoterieError) in try blob.write(bytes) } }.get()
         }
         try await loop.blocking { Result { () throws(CoterieError) in try blob.finish() } }.get()
+        return nil
     }
 }
 

@@ -43,7 +43,7 @@ final class LocalBackend: ScatterBackend {
             guard let bytes = blobs[request.blob.digest] else { throw CoterieError(.notFound, "there is no such blob") }
             return request.part(of: bytes)
         case .offer, .recall, .discard, .locate, .makeRoom, .lookUp, .record, .link, .slices, .outline, .room,
-            .confirm, .hostFiles:
+            .confirm, .hostFiles, .routes, .share, .passOn:
             return []
         }
     }

@@ -53,7 +53,7 @@ public final class GatherLeaf: SuppliedContainer, ProgressSource {
         machine = LeafMachine(
             LeafSettings(
                 pod: options.name, node: options.node, rootSilence: options.rootSilence,
-                storedResultBytes: ResultBuffer.memoryLimit + 1...ResultWriter.resultLimit))
+                storedResultBytes: ShardTransfer.smallestResult...ResultWriter.resultLimit))
         disk = FullDisk(
             directory: options.scratch, node: options.node, job: options.gather, transport: transport, loop: loop)
         alarm = LoopTimer(loop: loop)
@@ -389,10 +389,11 @@ public final class GatherLeaf: SuppliedContainer, ProgressSource {
             attempts: task.order.number, label: label, facts: result.facts)
         loop.spawn { [self] in
             // A result that is in doubt goes through the root, which records the doubt for later stages.
-            guard ResultDoubt(standardError: Array(result.standardError.suffix(1_024))) == nil else {
-                return change { $0.resultStored(task.id) }
-            }
-            task.storedOutput = await ShardTransfer(handle: handle, task: task).store(result, head: head, epoch: epoch)
+            let transfer: ShardTransfer = ShardTransfer(handle: handle, task: task)
+            guard ResultDoubt(standardError: Array(result.standardError.suffix(1_024))) == nil,
+                await transfer.isWorthStoring(result)
+            else { return change { $0.resultStored(task.id) } }
+            task.storedOutput = await transfer.store(result, head: head, epoch: epoch)
             change { $0.resultStored(task.id) }
         }
     }

@@ -20,6 +20,10 @@ struct ResolvedShard {
 
 struct ShardTransfer {
     static let blobsInFlight = 3
+    /// The root packs smaller results together, which saves more than the way to it costs.
+    static let smallestResult: Int = 128 << 10
+    /// Each result that a leaf stores lengthens the job's record. From this shard on, only those over 1 MiB may.
+    private static let shardLimit: Int = 16_384
 
     let handle: JobHandle
     let task: ShardTask
@@ -55,6 +59,13 @@ struct ShardTransfer {
             }
         } catch { throw error.code == .notFound ? CoterieError(.badInput, "\(error)") : error }
         return shard
+    }
+
+    /// Whether the result should stay on this node, instead of going to the root. On one machine, that pays only for a
+    /// result which the root would not pack with others.
+    func isWorthStoring(_ result: ShardTask.Result) async -> Bool {
+        guard result.facts.bodyBytes <= ResultBuffer.memoryLimit else { return true }
+        return task.order.shard < ShardTransfer.shardLimit ? await handle.spansMachines() : false
     }
 
     /// Stores the result in blobs that hold no other result, and returns them. After a failure, or if the task is
