@@ -22,7 +22,7 @@ public enum LinkCompression {
     }
 
     /// - Parameter limit: the maximum size of the decompressed data, which is checked first.
-    static func decompress(_ packed: [UInt8], limit: Int) throws(CoterieError) -> [UInt8] {
+    public static func decompress(_ packed: [UInt8], limit: Int) throws(CoterieError) -> [UInt8] {
         let damaged = CoterieError(.unavailable, "compressed data was damaged on its way")
         let size: UInt64 = ZSTD_getFrameContentSize(packed, packed.count)
         guard size > 0, size <= limit else { throw damaged }

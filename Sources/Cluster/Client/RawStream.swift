@@ -48,16 +48,16 @@ public final class RawStream {
         return !peer.isLoopback && peer.host != stream.stream.localAddress?.host
     }
 
-    /// The time of a round trip, if TCP leads straight to another machine. Nil for a Unix socket, and for a port of
-    /// this machine, which may be a tunnel.
-    var directRoundTrip: TimeSpan? {
-        guard stream.stream.peerAddress?.isUnix == false, mayLeaveMachine(isDirect: true),
+    /// The other end, if TCP leads straight to another machine. Nil for a Unix socket, and for a port of this machine,
+    /// which may be a tunnel.
+    var directPeer: (address: SocketAddress, roundTrip: TimeSpan)? {
+        guard let peer = stream.stream.peerAddress, !peer.isUnix, mayLeaveMachine(isDirect: true),
             let descriptor = stream.stream.descriptor
         else { return nil }
         var info: tcp_info = tcp_info()
         var size: socklen_t = socklen_t(MemoryLayout<tcp_info>.size)
         guard getsockopt(descriptor, Int32(IPPROTO_TCP), TCP_INFO, &info, &size) == 0 else { return nil }
-        return .microseconds(Int64(info.tcpi_rtt))
+        return (peer, .microseconds(Int64(info.tcpi_rtt)))
     }
 
     // MARK: - Writing

@@ -23,8 +23,8 @@ public final class StoreClient {
         var continuation: CheckedContinuation<Result<Frame, CoterieError>, Never>
     }
 
-    /// Whether the stream leads straight to another machine nearby, through no relay or tunnel.
-    package private(set) var isNear: Bool = false
+    /// The node's address, if the stream leads straight to another machine nearby, through no relay or tunnel.
+    package private(set) var nearAddress: SocketAddress?
     /// Whether an upload leaves room for other connections in the same tunnel: see ``Transport/UploadWindow``.
     package var limitsUploads: Bool = true
     private let loop: EventLoop
@@ -145,7 +145,7 @@ public final class StoreClient {
         (self.stream, canCompress) = (stream, false)
         (upload, isPaced) = (PacedUpload(to: stream), false)
         isRemote = stream.mayLeaveMachine(isDirect: client.hasDirectRoutes)
-        isNear = stream.directRoundTrip.map { $0 <= StoreClient.nearRoundTrip } ?? false
+        nearAddress = stream.directPeer.flatMap { $0.roundTrip <= StoreClient.nearRoundTrip ? $0.address : nil }
         decoder = FrameDecoder(limit: streams.frameBytes)
         stream.startBorrowing(
             onBytes: { [weak self] in self?.received($0) }, onEnd: { [weak self] in self?.interrupt("was closed") },

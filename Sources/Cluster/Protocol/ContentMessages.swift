@@ -15,7 +15,7 @@ public enum ContentService {
     /// The service at which a leaf waits for a slot, that is, a free core of its node: see ``SlotMessage``.
     public static let slots = "@slots"
     public static let streams = StoreProtocol(
-        name: "content store", frameBytes: Blob.largestBytes + 4_096, concurrency: 6)
+        name: "content store", frameBytes: Blob.largestBytes + 4_096, concurrency: 12)
     /// The most digests in one `locate` request.
     public static let locateLimit = 20_000
 }

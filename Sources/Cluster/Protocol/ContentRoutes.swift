@@ -3,7 +3,8 @@ import Model
 import Wire
 
 extension FeatureLevel {
-    /// All nodes take a client's writes as holders, and pass shipped files and images on to each other.
+    /// All nodes take a client's writes as holders, and pass shipped files and images on to each other. Roots and
+    /// leaves take compressed messages.
     public static let directTransfers: Int = 8
 }
 

@@ -4,8 +4,8 @@
 import Model
 
 public struct TransferWindow {
-    /// Enough for three blobs, so that one can gain speed while another ends.
-    static let leastBytes: Int = 5 << 20
+    /// Enough for five blobs. Fewer leave the link idle, because a stream needs a while to gain speed after each pause.
+    static let leastBytes: Int = 9 << 20
     /// On a faster link, the window is what the link has carried in this time.
     static let span: TimeSpan = .milliseconds(300)
 

@@ -35,7 +35,7 @@ package final class ArchiveUpload {
 
     private func store(_ blob: OutgoingBlob) async throws(CoterieError) {
         storing.append(LoopFuture(on: handle.loop) { [handle] () throws(CoterieError) in try await handle.store(blob) })
-        if storing.count >= JobFeeder.segmentsInFlight, let first = storing.popFirst() {
+        if storing.count >= handle.uploadsInFlight, let first = storing.popFirst() {
             stored.append(try await first.value())
         }
     }

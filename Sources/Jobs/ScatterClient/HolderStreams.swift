@@ -9,43 +9,27 @@ import Replicas
 import ScatterJobs
 
 final class HolderStreams {
+    /// The streams to one node. On a shared one, a read would wait behind a write, and a write's confirmations behind a read.
     private struct Link {
         let cluster: ClusterClient
-        let store: StoreClient
+        let writes: StoreClient
+        let reads: StoreClient
         let openedAt: MonotonicTime
 
+        func isOpen(to node: NodeID) -> Bool { writes.node == node && reads.node == node }
+
         func close() {
-            store.close()
+            writes.close()
+            reads.close()
             cluster.close()
         }
     }
 
-    /// The transfers in one direction, which start in the order of their requests.
-    private final class Turns {
-        private var window: TransferWindow = TransferWindow()
-        private var tickets: (issued: Int, served: Int) = (0, 0)
-        private let changed: LoopCondition = LoopCondition()
-
-        /// Returns the function that ends the turn, which may be called more than once.
-        func take(_ bytes: Int, on loop: EventLoop) async -> () -> Void {
-            let ticket: Int = tickets.issued
-            tickets.issued += 1
-            while tickets.served != ticket || !window.begin(bytes, now: loop.now) { await changed.wait() }
-            tickets.served += 1
-            changed.signal()
-            var hasEnded: Bool = false
-            return { [self] in
-                guard !exchange(&hasEnded, with: true) else { return }
-                window.end(bytes, now: loop.now)
-                changed.signal()
-            }
-        }
-    }
-
-    /// A smaller blob costs home less than a turn would.
+    /// A smaller blob is no burden for home.
     private static let smallestBlob: Int = 64 << 10
     /// A job that moves less than this is not worth a connection to each node.
     private static let worthwhileBytes: Int = 1 << 20
+    private static let timeout: TimeSpan = .seconds(300)
     private static let routesLifetime: TimeSpan = .seconds(5)
     /// How long after one connection to a node the next may be tried.
     private static let redialInterval: TimeSpan = .seconds(30)
@@ -60,8 +44,10 @@ final class HolderStreams {
     private var speeds: LinkSpeeds = LinkSpeeds()
     private var movedBytes: Int = 0
     private var readBytes: [NodeID: Int] = [:]
-    private let uploads: Turns = Turns()
-    private let downloads: Turns = Turns()
+    private var window: TransferWindow = TransferWindow()
+    /// Writes start in the order of their numbers.
+    private var writes: (numbered: Int, started: Int) = (0, 0)
+    private let windowChanged: LoopCondition = LoopCondition()
     private var isClosed: Bool = false
 
     init(loop: EventLoop, client: ClusterClient, job id: String) {
@@ -69,8 +55,12 @@ final class HolderStreams {
         self.client = client
         service = ContentService.jobPrefix + id
         home = StoreClient(
-            loop: loop, client: client, service: service, speaking: ContentService.streams, timeout: .seconds(300))
+            loop: loop, client: client, service: service, speaking: ContentService.streams,
+            timeout: HolderStreams.timeout)
     }
+
+    /// Whether blobs go to several nodes.
+    var isSpread: Bool { routes?.routes.isEmpty == false }
 
     func close() {
         isClosed = true
@@ -85,26 +75,37 @@ final class HolderStreams {
         if isWrite || isRead, size >= HolderStreams.smallestBlob {
             movedBytes += size
             try await home.awaitOpen()
-            if home.isNear, movedBytes >= HolderStreams.worthwhileBytes {
+            if home.nearAddress != nil, movedBytes >= HolderStreams.worthwhileBytes {
                 renewRoutes()
-                if routes?.routes.isEmpty != true {
-                    let endTurn: () -> Void = await (isWrite ? uploads : downloads).take(size, on: loop)
-                    defer { endTurn() }
-                    return isWrite ? try await write(request, onArrival: endTurn) : try await read(request, size: size)
-                }
+                if isWrite, routes == nil || isSpread { return try await write(request) }
+                if isRead, isSpread { return try await read(request, size: size) }
             }
         }
         return try await home.send(request.encoded, attachment: request.bytes)
     }
 
-    private func write(_ put: ContentRequest, onArrival: @escaping () -> Void) async throws(CoterieError) -> [UInt8] {
+    private func write(_ put: ContentRequest) async throws(CoterieError) -> [UInt8] {
+        let number: Int = writes.numbered
+        writes.numbered += 1
+        while writes.started != number || !window.begin(put.bytes.count, now: loop.now) { await windowChanged.wait() }
+        writes.started += 1
+        windowChanged.signal()
+        var hasArrived: Bool = false
+        func arrived() {
+            guard !exchange(&hasArrived, with: true) else { return }
+            window.end(put.bytes.count, now: loop.now)
+            windowChanged.signal()
+        }
+        defer { arrived() }
         let ring: [NodeID] = routes?.ring.leavingOut(slow: speeds.slowNodes(now: loop.now)) ?? []
         let holders: [NodeID] = Array(
             ring.rotated(toStripe: put.stripe, ofJob: routes?.key ?? 0).prefix(routes?.copies ?? 0))
         var placed: ContentRequest = put
         placed.relay = holders
+        // The last holder passes the blob back to nodes that have had their turn. The next ones are about to receive.
+        let receiver: NodeID? = holders.last(where: isReachable)
         let began: MonotonicTime = loop.now
-        let answer: [UInt8] = try await send(placed, to: holders.first(where: isReachable), onArrival: onArrival)
+        let answer: [UInt8] = try await send(placed, to: receiver, onArrival: arrived)
         for node in (try? Blob(encoded: answer))?.holders ?? [] {
             speeds.note(put.bytes.count, to: node, took: loop.now - began, now: loop.now)
         }
@@ -117,24 +118,24 @@ final class HolderStreams {
         func rank(_ node: NodeID) -> (Int, Int) { (slow.contains(node) ? 1 : 0, readBytes[node] ?? 0) }
         guard let node = holders.min(by: { rank($0) < rank($1) }) else { return try await send(get, to: nil) }
         readBytes[node, default: 0] += size
-        let began: MonotonicTime = loop.now
-        let answer: [UInt8] = try await send(get, to: node)
-        speeds.note(answer.count, to: node, took: loop.now - began, now: loop.now)
-        return answer
+        return try await send(get, to: node)
     }
 
-    private func isReachable(_ node: NodeID) -> Bool {
-        node == home.node || links[node].map { $0.store.node == node && $0.store.isResponsive } ?? false
+    private func link(to node: NodeID) -> Link? {
+        links[node].flatMap { $0.isOpen(to: node) && ($0.writes.isResponsive || $0.reads.isResponsive) ? $0 : nil }
     }
+
+    private func isReachable(_ node: NodeID) -> Bool { node == home.node || link(to: node) != nil }
 
     private func send(_ request: ContentRequest, to node: NodeID?, onArrival: (() -> Void)? = nil)
         async throws(CoterieError) -> [UInt8]
     {
-        if let node, node != home.node, let link = links[node] {
+        if let link = node.flatMap(link(to:)) {
+            let stream: StoreClient = request.kind == .put ? link.writes : link.reads
             var direct: ContentRequest = request
             direct.key = routes?.key ?? 0
             do {
-                return try await link.store.send(direct.encoded, attachment: direct.bytes, onArrival: onArrival)
+                return try await stream.send(direct.encoded, attachment: direct.bytes, onArrival: onArrival)
             } catch {
                 // The holder has asked all nodes for room, so home would only repeat its answer.
                 if error.code == .tooLarge { throw error }
@@ -151,22 +152,29 @@ final class HolderStreams {
             // A node of the previous release does not know the request.
             let answer: [UInt8]? = try? await home.send(ContentRequest(.routes).encoded)
             guard !isClosed else { return }
-            routes = answer.flatMap { try? ContentRoutes(encoded: $0) } ?? .absent
-            for route in routes?.routes ?? [] { open(route) }
+            routes = answer.flatMap { try? ContentRoutes(encoded: $0) } ?? ContentRoutes()
+            guard isSpread else { return }
+            for route in routes?.routes ?? [] { open(route.node, at: SocketAddress(text: route.address)) }
+            // Home gets such streams too, because each upload waits for an offer, which must not queue behind blobs.
+            if let node = home.node { open(node, at: home.nearAddress) }
         }
     }
 
-    private func open(_ route: ContentRoutes.Route) {
-        if let link = links[route.node] {
-            guard link.store.node != route.node, loop.now - link.openedAt > HolderStreams.redialInterval else { return }
+    private func open(_ node: NodeID, at address: SocketAddress?) {
+        guard let address, !address.isLoopback else { return }
+        if let link = links[node] {
+            guard !link.isOpen(to: node), loop.now - link.openedAt > HolderStreams.redialInterval else { return }
             link.close()
         }
-        guard let address = SocketAddress(text: route.address), !address.isLoopback else { return }
         let cluster: ClusterClient = client.client(ofNodeAt: address)
-        let store: StoreClient = StoreClient(
-            loop: loop, client: cluster, service: service, speaking: ContentService.streams, timeout: .seconds(300))
-        store.limitsUploads = false
-        store.open()
-        links[route.node] = Link(cluster: cluster, store: store, openedAt: loop.now)
+        func stream() -> StoreClient {
+            let stream: StoreClient = StoreClient(
+                loop: loop, client: cluster, service: service, speaking: ContentService.streams,
+                timeout: HolderStreams.timeout)
+            stream.limitsUploads = false
+            stream.open()
+            return stream
+        }
+        links[node] = Link(cluster: cluster, writes: stream(), reads: stream(), openedAt: loop.now)
     }
 }

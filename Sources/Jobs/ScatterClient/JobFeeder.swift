@@ -10,9 +10,6 @@ import ScatterJobs
 import Wire
 
 public final class JobFeeder {
-    /// How many segments are uploaded at a time. That is enough to keep the connection busy while nodes replicate
-    /// earlier segments.
-    static let segmentsInFlight = 8
     static let headerLimit: Int = Limit.headerBytes.maximum
     /// The first segment waits this long for the end of the input, so that the leaves of a small job know the number of shards.
     static let firstDelay = TimeSpan.milliseconds(100)
@@ -103,7 +100,7 @@ public final class JobFeeder {
     public var warnings: [String] { sharder.warnings.map(text) + notes }
     /// Whether the input was refused before any shard could run.
     package private(set) var isRefusedAtStart: Bool = false
-    private var hasRoom: Bool { storing.count < JobFeeder.segmentsInFlight }
+    private var hasRoom: Bool { storing.count < handle.uploadsInFlight }
     /// Whether the feeder's own sharder finds the shards. Otherwise the caller ends each with ``cut()``.
     private var cutsRecords: Bool { !handle.job.spec.shardsAreFiles && heldKeys.isEmpty }
     private var position: Int { sealed.endByte + bytes.count }

@@ -14,7 +14,7 @@ public final class JobHandle {
     /// The maximum total size of the fetched blobs that are kept in memory.
     static let cacheBytes = 16 << 20
     /// The most blobs of an archive that are fetched ahead.
-    private static let fetchLimit: Int = 16
+    private static let fetchLimit: Int = 24
     /// A watch starts by sending the whole record with each change. It switches to sending only revision numbers after
     /// this many updates, or once the record lists this many blobs of input and batches of results.
     private static let sentRecordLimit: Int = 32
@@ -303,6 +303,13 @@ public final class JobHandle {
     /// Sends a request to the content store once.
     func content(_ request: ContentRequest) async throws(CoterieError) -> [UInt8] { try await backend.content(request) }
 
+    /// How many blobs are uploaded at a time. That is enough to keep the link busy while nodes replicate earlier ones.
+    /// On several streams, the others must also get ahead of one that is slow for a moment.
+    var uploadsInFlight: Int { isSpread ? 20 : 8 }
+
+    /// Whether blobs travel on streams to several nodes.
+    var isSpread: Bool { backend.isSpread }
+
     /// Whether the cluster has nodes on several machines. False if the node does not tell.
     package func spansMachines() async -> Bool {
         let routes: LoopFuture<[UInt8]> =
@@ -396,10 +403,10 @@ public final class JobHandle {
         }
     }
 
-    /// Passes on the bytes of these blobs in order, bypassing the handle's cache. It fetches from about all of their
+    /// Passes on the bytes of these blobs in order, bypassing the handle's cache. It fetches from all of their
     /// holders at once, because other nodes read the same blobs at the same time.
     func fetch(inOrder blobs: [Blob], _ take: ([UInt8]) async throws(CoterieError) -> Void) async throws(CoterieError) {
-        let ahead: Int = min(Set(blobs.flatMap(\.holders)).count + 1, JobHandle.fetchLimit)
+        let ahead: Int = min(2 * Set(blobs.flatMap(\.holders)).count, JobHandle.fetchLimit)
         var (rest, fetches): (ArraySlice<Blob>, FIFO<LoopFuture<[UInt8]>>) = (blobs[...], FIFO())
         do throws(CoterieError) {
             while true {

@@ -17,6 +17,8 @@ public struct StoredResult {
     /// prefixes of the batch's blobs.
     fileprivate let offset: Int
     fileprivate var failed: (result: ShardResult, offset: Int)?
+    /// The further blobs of the results that the reader has next. Whoever reads this one's will probably read them too.
+    fileprivate var following: [Blob] = []
 
     /// The end of the output, and the files, of a failed shard's last attempt. Nil if it wrote neither.
     public var failedAttempt: StoredResult? {
@@ -51,7 +53,10 @@ public struct StoredResult {
             let size = blob.size - ResultBlob.prefixBytes
             defer { skip = max(0, skip - size) }
             guard skip < size else { continue }
-            if left > size - skip { for next in blobs[(number + 1)...].prefix(3) { handle.prefetch(next) } }
+            if left > size - skip || number > 0 && number == blobs.count - 1 {
+                let ahead: Int = handle.isSpread ? ResultReader.blobsAhead : 3
+                for next in (blobs[(number + 1)...].prefix(ahead) + following).prefix(ahead) { handle.prefetch(next) }
+            }
             let bytes = number == 0 ? first : try await handle.fetch(blob, keeps: false)
             let piece = bytes.dropFirst(ResultBlob.prefixBytes + skip).prefix(left)
             left -= piece.count
@@ -82,6 +87,10 @@ public final class ResultReader {
     /// all windows together are smaller than this.
     private static let smallWindowBytes: Int = 256 << 10
     private static let smallWindowLimit: Int = 16
+    /// The same from several nodes, where one stream alone does not fill the link.
+    private static let spreadWindowBytes: Int = 16 << 20
+    /// How many blobs of large results are fetched ahead from several nodes. The handle's cache must hold them.
+    fileprivate static let blobsAhead: Int = 6
 
     /// The number of results that were skipped because the cluster had already deleted them to make room.
     public private(set) var releasedCount = 0
@@ -139,7 +148,9 @@ public final class ResultReader {
             defer { isDownloading = false }
             do {
                 let index: ResultIndex = try await download.value()
-                return try result(of: step.shard, in: handle.job.results[step.batch].blobs, index: index)
+                var result = try result(of: step.shard, in: handle.job.results[step.batch].blobs, index: index)
+                if result.blobs.count > 1, handle.isSpread { result.following = followingBlobs() }
+                return result
             } catch {
                 try handle.checkOpen()
                 guard error.code == .notFound, handle.job.results[step.batch].blobs.contains(where: \.isReleased) else {
@@ -148,6 +159,14 @@ public final class ResultReader {
                 releasedCount += 1
             }
         }
+    }
+
+    private func followingBlobs() -> [Blob] {
+        let steps: [ResultWindow.Step] = windows.flatMap(\.steps)
+        let blobs: [Blob] = steps.prefix(ResultReader.blobsAhead).flatMap {
+            handle.job.results[$0.batch].blobs.dropFirst().prefix(ResultReader.blobsAhead)
+        }
+        return Array(blobs.prefix(ResultReader.blobsAhead))
     }
 
     /// Keeps planning windows in the background, so that a batch that is committed during a download is fetched without
@@ -164,7 +183,8 @@ public final class ResultReader {
 
     private var hasOnlySmallWindows: Bool {
         windows.count < ResultReader.smallWindowLimit
-            && windows.reduce(0) { $0 + $1.bytes } < ResultReader.smallWindowBytes
+            && windows.reduce(0) { $0 + $1.bytes }
+                < (handle.isSpread ? ResultReader.spreadWindowBytes : ResultReader.smallWindowBytes)
     }
 
     private func planWindows(isComplete: Bool) {

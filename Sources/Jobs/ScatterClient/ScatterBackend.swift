@@ -23,12 +23,15 @@ public protocol ScatterBackend: AnyObject {
     func watchRecord(_ onUpdate: @escaping (ScatterJobUpdate) -> Bool, onEnd: @escaping () -> Void)
     /// When the client last waited for the network; zero if never, and nil if it does not wait for it.
     var lastOutage: MonotonicTime? { get }
+    /// Whether blobs travel on streams to several nodes.
+    var isSpread: Bool { get }
     func close()
 }
 
 /// Defaults for a backend that only reads an ended job, or that keeps its job in this process.
 extension ScatterBackend {
     public var lastOutage: MonotonicTime? { nil }
+    public var isSpread: Bool { false }
 
     public func history() async throws(CoterieError) -> AttemptHistory {
         var job = ScatterJob.absent
@@ -59,6 +62,7 @@ public final class ClusterBackend: ScatterBackend {
     }
 
     public var lastOutage: MonotonicTime? { client.lastOutage }
+    public var isSpread: Bool { store.isSpread }
 
     public func command(_ command: ScatterJobCommand) async throws(CoterieError) -> SchedulingResult {
         guard case .scheduling(let result) = try await client.command(.scatter(command)) else {

@@ -11,6 +11,8 @@ final class Dispatcher {
     let handle: JobHandle
     let input: InputReader
     let epoch: Int
+    /// The name of the root's node.
+    let node: String
     private(set) lazy var direct: DirectBroker = DirectBroker(self)
     private var root: RootMachine
     private let loop: EventLoop
@@ -36,6 +38,7 @@ final class Dispatcher {
         self.transport = transport
         loop = handle.loop
         epoch = writer.epoch
+        node = options.node
         input = InputReader(handle)
         var settings = RootSettings(
             node: options.node, isPlacedByLeader: options.isPlacedByLeader,

@@ -2,6 +2,7 @@
 // transfers, which wait for the content store and for the peer.
 import EventLoop
 import Model
+import Protocol
 import ScatterClient
 import ScatterCore
 import ScatterJobs
@@ -41,7 +42,15 @@ final class LeafLink {
 
     private func received(_ message: GatherMessage) {
         if case .hostFiles(let list) = message, let dispatcher { return dispatcher.keep(hostFiles: list) }
+        if case .leafHello(_, let node) = message { compressIfRemote(node) }
         dispatcher?.change { $0.received(message, from: id, now: $1) }
+    }
+
+    private func compressIfRemote(_ node: String) {
+        guard let handle = dispatcher?.handle, node != dispatcher?.node,
+            handle.job.createdAtLevel >= FeatureLevel.directTransfers
+        else { return }
+        handle.loop.spawn { [weak self] in if await handle.spansMachines() { self?.channel?.beginCompression() } }
     }
 
     func disconnect() {
