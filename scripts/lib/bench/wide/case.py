@@ -44,6 +44,8 @@ class Case:
     reset: Action | None = None
     #: Runs after each side, and its output replaces that of the side.
     result: Action | None = None
+    #: Runs after Coterie's side, and fails if that has left work undone.
+    verify: Action | None = None
     #: Prints the right output, so that it is also checked without peers.
     expected: Action | None = None
     #: Whether a first round is left out.
@@ -104,6 +106,8 @@ def measure(desk: Desk, case: Case) -> Result:
         outputs = {"expected": desk.run(case.expected)} if case.expected else {}
         for side in sides[::-1 if turn % 2 else 1]:
             figures, outputs[side.name] = run_side(desk, case, side.action, desk.ours if side.shares_meter else desk.theirs)
+            if case.verify and side.name == COTERIE:
+                desk.run(case.verify)
             samples[side.name] += [figures] if turn >= 0 else []
         if len(set(outputs.values())) > 1:
             raise Failure(f"the outputs differ: { {name: output[:100] for name, output in outputs.items()} }")

@@ -5,6 +5,7 @@ import contextlib
 import functools
 import gzip
 import itertools
+import json
 import os
 import shlex
 import socket
@@ -13,7 +14,8 @@ from pathlib import Path
 
 from access_log import write_log
 from bench.wide.case import Case, Peer, Probe
-from bench.wide.desk import Desk
+from bench.wide.desk import SUM, Desk
+from bench.wide.inputs import IMAGE, write_image
 from cluster import Failure
 from engine_gates.common import LAPTOP, LAPTOP_IP, write_random_lines
 from shaped_lab import ShapedLab
@@ -102,7 +104,7 @@ def cases(desk: Desk) -> Iterator[Case]:
     yield Case("links.cat", f"cat, {label}", "coterie scatter --input input --leaf cat >output",
                [Peer("parallel", piped("cat", size) + " >output", most=1.15)],
                renew=renew, result="cksum <output; rm output", expected="cksum <input", probe=probe, goals={BUSIEST: 1.2})
-    total = " | awk '{ sum += $1 } END { print sum }'"
+    total = f" | {SUM}"
     yield Case("links.wc", f"wc -l, {label}", "coterie scatter --input input --leaf 'wc -l'" + total,
                [Peer("parallel", piped("wc -l", size) + total)], renew=renew, expected="wc -l <input", probe=probe, goals={BUSIEST: 1.2})
 
@@ -122,6 +124,16 @@ def cases(desk: Desk) -> Iterator[Case]:
                [Peer("parallel --transfer --return", f"mkdir got; cd got; ln ../part-* .; {parallel()} --trc {{}}.out cp {{}} {{}}.out ::: part-*")],
                renew=f"head -c {size} /dev/urandom | split -d -b {size // FILES} - part-", reset=f"rm -rf got; {clear_homes}",
                result="cat got/*.out | cksum", expected="cat part-* | cksum", probe=probe, goals={BUSIEST: 1.2})
+
+    pods = [{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {"nodeName": name, "terminationGracePeriodSeconds": 0, "containers": [
+        {"name": "app", "image": IMAGE, "command": ["/busybox", "sleep", "9999"]}]}} for name in lab.names]
+    (top / "pods.json").write_text("\n---\n".join(map(json.dumps, pods)))
+    # The pods are ready only after their nodes have checked the image's digest.
+    yield Case("links.image", f"an image for all hosts, {label}",
+               "coterie image import image.tar --timeout 20m >&2; coterie apply --wait --timeout 20m -f pods.json >&2",
+               [Peer("ssh to each host", f"printf '%s\\n' {' '.join(lab.names)} | xargs -P0 -I{{}} sh -c \"{ssh} {{}} 'cat >image.tar' <image.tar\""),
+                Peer("one transfer", f"{ssh} h1 'cat >image.tar' <image.tar", most=2)],
+               prepare=lambda: write_image(top, size), reset=clear_homes, is_once=True, probe=probe)
 
     lab.set_rate(options.megabits or LOG_MEGABITS)
     size, label = megabytes(10, 40)

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from bench.options import parse_with_previous
-from bench.wide import links, tables
+from bench.wide import files, helpers, interfaces, links, notebook, pods, python, queues, reruns, shards, ssh, tables
 from bench.wide.case import Case, Result, Side, measure
 from bench.wide.desk import LARGE, SMALL, Desk
 from bench.wide.meter import new_meter
@@ -24,6 +24,15 @@ from cluster import Failure, install_packages, isolate, new_parser, note, requir
 Area = Callable[[Desk], Iterator[Case]]
 #: Each area gets a cluster of its own. The names of its rows begin with one of these words and a dot.
 AREAS: dict[Area, list[str]] = {
+    shards.cases: ["tiny", "shards", "records", "merge", "gather"],
+    files.cases: ["files", "out", "inplace", "chain"],
+    reruns.cases: ["cache", "dryrun", "workdir"],
+    interfaces.cases: ["manifest", "http", "swift", "standing"],
+    python.cases: ["py"],
+    queues.cases: ["queue", "lock"],
+    pods.cases: ["pod", "image", "admin"],
+    helpers.cases: ["sidecar", "adapter", "ambassador"],
+    ssh.cases: ["ssh", "up"],
     links.cases: ["links"],
 }
 
@@ -77,12 +86,13 @@ def main() -> int:
     earlier = read_results(options.against) if options.against else []
     require_root()
     install_packages("bench-wide")
+    areas = [area for area, words in AREAS.items() if any(fnmatch.filter(words, pattern.partition(".")[0]) for pattern in options.only)]
+    if python.cases in areas or queues.cases in areas:
+        notebook.install()
     isolate()
     load, results, errors = os.getloadavg()[0], list[Result](), dict[str, str]()
     note(tables.HEADER)
-    for area, words in AREAS.items():
-        if not any(fnmatch.filter(words, pattern.partition(".")[0]) for pattern in options.only):
-            continue
+    for area in areas:
         for size in [options.size] if options.size else [SMALL, LARGE]:
             # The builds take turns for each area, because a machine's speed drifts. The previous one may lack what a row needs.
             if options.previous:
