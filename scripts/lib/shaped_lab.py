@@ -44,6 +44,11 @@ class ShapedLab(Cluster):
         # The burst adds to the queue, so a fixed one would delay every packet on a slow link.
         shape(self, megabits, [LAPTOP, *self.names], burst_kilobytes=max(16, megabits))
 
+    def power_on(self, name: str) -> None:
+        super().power_on(name)
+        # The host has a new link.
+        self.set_rate(self.megabits)
+
     def shell(self, command: str, seconds: float = TIMEOUT) -> str:
         """Runs a pipeline on the client's host, in `directory`."""
         return shell(self.laptop, command, seconds=seconds)

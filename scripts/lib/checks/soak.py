@@ -48,6 +48,7 @@ AREAS = {
         "engine": Step("scripts/bench engine", 30),
         "chains": Step("scripts/bench chains", 60),
         "growth": Step("scripts/bench growth", 60),
+        "wide": Step("scripts/bench wide --quick", 30, needs=("programs", "swift-driver")),
         "limits": Step("scripts/bench limits", 15),
     },
     "pods": {
