@@ -66,7 +66,7 @@ class Desk:
     def up(self) -> None:
         """Starts the three nodes of `coterie up`, which share the machine's cores as the peers' processes do."""
         self.without_cluster()
-        self.cleanup.callback(self.client.attempt, "down", "--delete-data")
+        self.cleanup.callback(self.client.attempt, "down")
         with self.ours.counting():
             self.client.run("up", "--detach")
         until("the newest feature level", lambda: (level := self.client.json("status")["featureLevel"])["cluster"] == level["node"])

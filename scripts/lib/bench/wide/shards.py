@@ -29,7 +29,7 @@ def sharders(desk: Desk) -> Iterator[Case]:
         ("index", f"--index {count}", "$COTERIE_SHARD", "bash"),
         ("no-strict", f"--no-strict --index {count}", "$COTERIE_SHARD", "sh"),
         ("args", "--args", "$1", "bash"),
-        ("grid", f"--grid a=0..{count // 10 - 1} --grid b=0..9", "$((a * 10 + b))", "bash"),
+        ("grid", f"--grid number=0..{count - 1}", "$number", "bash"),
         ("rows", "--rows sheet.csv", "$id", "bash"),
         ("checkpoint", f"--checkpoint state --index {count}", "$COTERIE_SHARD", "bash"),
         ("limits", f"--memory 100MiB --shard-timeout 1m --index {count}", "$COTERIE_SHARD", "bash"),
@@ -37,9 +37,10 @@ def sharders(desk: Desk) -> Iterator[Case]:
         yield Case(f"shards.{name}", f"{count} shards, {flags}",
                    f"{numbers + ' | ' if name == 'args' else ''}coterie scatter {flags} --leaf 'echo \"{word}\"'",
                    [Peer("xargs", f"{numbers} | {XARGS} -n1 {shell} -c 'echo $0' | sort -n")], expected=numbers)
-    pipeline = "seq 3 | sort | wc -l"
-    yield Case("shards.pipeline", f"{count} shards of three programs", f"coterie scatter --index {count} --leaf '{pipeline}'",
-               [Peer("xargs", f"{numbers} | {XARGS} -n1 bash -c '{pipeline}'")])
+    # The lines above are single programs, for which a leaf starts no shell.
+    for name, what, line in [("shell", "a line that needs bash", "echo $((1 + 1))"), ("pipeline", "three programs", "seq 3 | sort | wc -l")]:
+        yield Case(f"shards.{name}", f"{count} shards of {what}", f"coterie scatter --index {count} --leaf '{line}'",
+                   [Peer("xargs", f"{numbers} | {XARGS} -n1 bash -c '{line}'")])
     numbers = f"seq {count * 100}"
     yield Case("shards.stream", f"{count * 100} shards, --stream-leaf", f"{numbers} | coterie scatter --stream-leaf --leaf cat | cksum",
                [Peer("parallel --pipe", f"{numbers} | {PIPE} cat | cksum")])

@@ -20,7 +20,7 @@ def everywhere(line: str) -> str:
 def cases(desk: Desk) -> Iterator[Case]:
     desk.without_cluster()
     if desk.is_small:
-        yield Case("up.local", "up and down, three nodes", "coterie up --detach >&2; coterie down --delete-data >&2",
+        yield Case("up.local", "up and down, three nodes", "coterie up --detach >&2; coterie down >&2",
                    [Peer("Redis", "redis-server --port 0 --unixsocket redis --save '' >&2 & until redis-cli -s redis shutdown && [ ! -e redis ]; do :; done; wait")])
     if all(pattern.startswith("up.") for pattern in desk.options.only):
         return
