@@ -103,6 +103,7 @@ extension RootMachine {
         record(.began(grant, node: attempt.node, pod: links[at].pod))
         record(.sized(id, inputBytes: attempt.inputBytes))
         noteStart(of: id, isHedge: false, now: now)
+        firstShard.attemptStarted(now: now)
         review(now: now)
         plan.started(id, now: now)
     }
@@ -131,6 +132,7 @@ extension RootMachine {
         _ id: AttemptID, _ outcome: AttemptOutcome, _ reported: AttemptFacts, at: Int, now: MonotonicTime
     ) {
         started(id, at: at, now: now)
+        firstShard.attemptEnded()
         guard let index = index(of: id, from: links[at].id) else { return }
         let blobs: [Blob] = attempts.values[index].blobs
         // Stored blobs also contain the result's header, so their total size is only an upper bound on the body's size.
@@ -211,6 +213,7 @@ extension RootMachine {
         guard !grant.isQueued else { return }
         record(.began(grant, node: node, pod: pod))
         noteStart(of: grant.attempt, isHedge: grant.isHedge, now: now)
+        firstShard.attemptStarted(now: now)
     }
 
     private mutating func accept(_ id: AttemptID) {

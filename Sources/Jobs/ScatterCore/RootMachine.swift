@@ -83,6 +83,7 @@ public struct RootMachine {
     private var abort: Abort?
     private var reportedUnfit: [String: Bool] = [:]
     private var hasReportedStart: Bool = false
+    var firstShard: FirstShardWatch
 
     var effects: FIFO<RootEffect> = FIFO()
     private var awaitsEndOfTurn: Bool = false
@@ -104,6 +105,7 @@ public struct RootMachine {
         notes = AttemptNotes(job)
         restarts = PendingRestarts(job, now: now)
         starts = settings.isPlacedByLeader ? StartWatch(job, epoch: epoch, now: now) : nil
+        firstShard = FirstShardWatch(isNeeded: settings.isPlacedByLeader && epoch == 1 && job.spec.sharesSlots)
         updates = job.steering.updates
         var plan = GatherMachine(claiming: job, elapsed: elapsed, observesFitness: settings.isPlacedByLeader, now: now)
         var lastLink: UInt64 = 0
@@ -280,6 +282,7 @@ public struct RootMachine {
             hasReportedStart = true
             effects.append(.reportStatus)
         }
+        if firstShard.becomesSlow(now: now), plan.lacksLeaves { effects.append(.reportStatus) }
         if case let unfit = Dictionary(plan.unfitNodes.map { ($0.node, $0.isProven) }, uniquingKeysWith: { $1 }),
             unfit != reportedUnfit
         {
@@ -291,6 +294,7 @@ public struct RootMachine {
 
     private var nextDeadline: MonotonicTime? {
         var next: MonotonicTime? = plan.nextDeadline
+        if let slowAt = firstShard.slowAt { next = min(next ?? slowAt, slowAt) }
         if phase == .adopting { next = min(next ?? opensAt, opensAt) }
         if needsPlacement, case .idle(let until) = placementRead { next = min(next ?? until, until) }
         return next

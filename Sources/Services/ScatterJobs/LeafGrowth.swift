@@ -1,18 +1,21 @@
 // Decides how many of its allotted leaves a new job gets. Starting a leaf costs as much as 40 short commands, so a job
-// of a few short shards is cheaper on one leaf, and no slower. The leader cannot know how long shards take until it sees
-// results, so it watches the job's record:
+// of some dozen such commands is cheaper on one leaf, and no slower. The leader cannot know how long shards take until the
+// root reports, so it watches the job's record:
 //
 //     one leaf for every 40 shards ──results──▶ as many leaves as the waiting work keeps busy for a leaf's start
 //                  │                                       │
-//                  └── no results in time, trouble, or a second has passed ──▶ all leaves, for the rest of the job
+//                  └── a slow shard, trouble, or a second has passed ──▶ all leaves, for the rest of the job
 //
 // A missing result counts as a slow shard. That covers shards that wait for each other, and leaves that wait for a slot.
+// A job of very few shards gets a leaf for each, because waiting for the root's report would cost more than those leaves.
 import Model
 
 /// The leader's notes about the start of one job, kept in memory only.
 struct LeafGrowth: Sendable {
     /// How many of the shortest commands cost as much as the start of a leaf.
     static let shardsPerStart: Int = 40
+    /// Up to this many shards all start at once.
+    static let fewShards: Int = 8
     /// The waiting work that justifies a leaf.
     static let workPerLeaf: TimeSpan = .milliseconds(150)
     /// How long the leader waits for the root to claim the job. A root that needs longer may be fetching an image, which
@@ -55,14 +58,17 @@ struct LeafGrowth: Sendable {
         let record: ScatterJob = job.record
         let end: MonotonicTime = began + LeafGrowth.duration
         guard now < end, record.epoch <= 1, record.status.retried == 0, job.avoided.isEmpty else { return }
-        var leaves: Int = max(earlier, record.backlog / LeafGrowth.shardsPerStart)
+        let finished: Int = record.settledCount - (record.reusedCount ?? 0)
+        // A root reports that shards run before it has a result only if the first is slow. With `here` it always does.
+        guard finished > 0 || record.status.running == 0 || record.spec.here != nil else { return }
+        let isFew: Bool = finished == 0 && record.backlog <= LeafGrowth.fewShards && record.hasWholeBacklog
+        var leaves: Int = max(earlier, isFew ? record.backlog : record.backlog / LeafGrowth.shardsPerStart)
         guard job.demand > leaves else {
             (limit, progress) = (leaves, nil)
             return
         }
         var due: MonotonicTime = began + LeafGrowth.claimTimeout
         if record.epoch > 0 {
-            let finished: Int = record.settledCount - (record.reusedCount ?? 0)
             var latest = progress ?? (now, finished, LeafGrowth.firstResultTimeout)
             if finished > latest.shards {
                 let perShard: Double = (now - latest.at).seconds * Double(earlier) / Double(finished - latest.shards)
@@ -78,5 +84,12 @@ struct LeafGrowth: Sendable {
     /// The part of the job's missing leaves that may be created now.
     func admitting(_ missing: [String?], to job: LeafCensus.Job) -> [String?] {
         limit.map { Array(missing.prefix(max(0, $0 - job.working))) } ?? missing
+    }
+}
+
+extension ScatterJob {
+    /// Whether ``backlog`` counts all shards that are still to run.
+    fileprivate var hasWholeBacklog: Bool {
+        if case .index = spec.sharder, !spec.cache { true } else { hasAllRunnable }
     }
 }

@@ -103,6 +103,21 @@ final class RootBench {
         #expect(bench.root.phase == .dispatching && bench.orders.count == 3)
     }
 
+    @Test(arguments: [(12, false, 1), (12, true, 0), (1, false, 0)])
+    func `a slow first shard is reported once, if others wait`(shards: Int, isQuick: Bool, reports: Int) throws {
+        let bench = RootBench(.claimed(shards: shards) { $0.sharesSlots = true }, isPlacedByLeader: true)
+        bench.say(.ask)
+        let first = try #require(bench.orders.first).attempt
+        bench.say(.started(first))
+        #expect(bench.effects.last == .wake(at: .zero + .milliseconds(25)))
+        if isQuick { bench.say(.finished(first, .exited(0), AttemptFacts()), .ask) }
+        for (milliseconds, expected) in [(24, 0), (25, reports), (90, reports)] as [(Int64, Int)] {
+            bench.now = .zero + .milliseconds(milliseconds)
+            bench.change { $0.woke(now: $1) }
+            #expect(bench.effects.count { $0 == .reportStatus } == expected)
+        }
+    }
+
     @Test func `a root that has seen a newer epoch assigns nothing`() {
         let bench = RootBench(.claimed(shards: 1))
         bench.root.confirmed(epoch: 2, at: .zero)

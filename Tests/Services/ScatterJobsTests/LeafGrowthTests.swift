@@ -16,9 +16,39 @@ import Testing
 
     private func leaves(_ world: LeafWorld) -> Int { world.scheduling.podCount - 1 }
 
-    @Test(arguments: [(8, 1), (64, 1), (200, 5), (4_000, 24)])
+    @Test(arguments: [(9, 1), (64, 1), (200, 5), (4_000, 24)])
     func aJobStartsWithALeafForEveryFortyShards(shards: Int, expected: Int) {
         #expect(leaves(started(shards: shards)) == expected)
+    }
+
+    private func endInput(of world: inout LeafWorld) {
+        var end = ScatterJobCommand.Feed()
+        (end.position, end.isLast) = (1, true)
+        world.send("j", .feed(end))
+    }
+
+    @Test(arguments: [(2, 2), (8, 8), (9, 1)]) func aFewShardsGetALeafEachOnceTheyAreAll(shards: Int, expected: Int) {
+        var world = started(shards: shards)
+        #expect(leaves(world) == 1)
+        endInput(of: &world)
+        world.turn(after: 1)
+        #expect(leaves(world) == expected)
+    }
+
+    @Test func theLastFewOfManyQuickShardsGetNoFurtherLeaves() {
+        var world = started(shards: 64) { $0.hedge = .off }
+        endInput(of: &world)
+        world.report("j", done: 0..<58)
+        world.turn(after: 100)
+        #expect(leaves(world) == 1)
+    }
+
+    @Test func aReportOfARunningShardBeforeAnyResultEndsTheLimit() {
+        var world = started(shards: 12)
+        world.report("j", running: [""])
+        #expect(world.isOutgrown("j"))
+        world.turn(after: 1)
+        #expect(leaves(world) == 12)
     }
 
     @Test func aJobWithOneRetryStartsOnAllNodes() {
@@ -57,9 +87,7 @@ import Testing
     @Test(arguments: [(.automatic, 3), (.off, 1)] as [(ScatterGatherSpec.Hedge, Int)])
     func theLastSlowShardOfOneLeafGetsIdleLeavesForItsHedges(hedge: ScatterGatherSpec.Hedge, expected: Int) {
         var world = started(shards: 12) { $0.hedge = hedge }
-        var end = ScatterJobCommand.Feed()
-        (end.position, end.isLast) = (1, true)
-        world.send("j", .feed(end))
+        endInput(of: &world)
         world.report("j", done: 0..<11)
         world.turn(after: 120)
         world.turn(after: 1_000)
@@ -67,7 +95,7 @@ import Testing
     }
 
     @Test func aRootThatDoesNotStartKeepsNoLeafFromFetchingItsImage() {
-        let bench = JobBench(.index(8)) { $0.spec.sharesSlots = true }
+        let bench = JobBench(.index(9)) { $0.spec.sharesSlots = true }
         let nodes = LeafWorld(cores: 8).nodes
         var plan = ScatterPods()
         var scheduling = SchedulingMachine()
@@ -80,17 +108,17 @@ import Testing
     }
 
     @Test func aFailedAttemptEndsTheLimit() {
-        var world = started(shards: 8)
+        var world = started(shards: 9)
         world.report("j", retried: 1)
         world.turn(after: 1)
-        #expect(leaves(world) == 8)
+        #expect(leaves(world) == 9)
     }
 
     @Test func leavesThatAreSlowToStartAllStartAtOnce() {
         let changes: [(inout ScatterGatherSpec) -> Void] = [
-            { ($0.sharesSlots, $0.parallel) = (false, 8) }, { $0.setup = "make" }, { $0.resources.gpus = 1 },
+            { ($0.sharesSlots, $0.parallel) = (false, 9) }, { $0.setup = "make" }, { $0.resources.gpus = 1 },
             { ($0.streamLeaf, $0.streamFrames) = (true, true) },
         ]
-        #expect(changes.map { leaves(started(shards: 8, $0)) } == [8, 8, 8, 8])
+        #expect(changes.map { leaves(started(shards: 9, $0)) } == [9, 9, 9, 9])
     }
 }
