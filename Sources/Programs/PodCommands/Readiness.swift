@@ -4,6 +4,7 @@ import Client
 import CommandKit
 import EventLoop
 import Model
+import Protocol
 import Wire
 
 /// Whether a pod or a workload is ready, and the reason if it is not.
@@ -35,6 +36,10 @@ enum Readiness: Hashable {
 
 /// An object whose readiness the cluster knows.
 struct AwaitedObject: Hashable, Sendable {
+    /// All objects must become ready, so it is enough to watch one that is not. The others are read at least this often,
+    /// for their failures and their progress.
+    private static let readInterval: TimeSpan = .milliseconds(500)
+
     var kind: String
     var name: String
 
@@ -93,11 +98,14 @@ struct AwaitedObject: Hashable, Sendable {
         var open = objects
         var reasons: [String: String] = [:]
         var changes: [AwaitedObject: (number: Int64, isStalled: Bool)] = [:]
+        var watch: ObjectWatch?
+        defer { watch?.cancel() }
         while true {
             var left: [AwaitedObject] = []
             var hints: [String] = []
             for object in open {
-                let document = try await client.query(.objects(kind: object.kind, name: object.name))
+                let query: Query = .objects(kind: object.kind, name: object.name)
+                let document = try await client.query(query)
                 let rollout: RolloutRow? = WorkloadRow(document: document).rollout
                 if let rollout { object.tell(rollout, after: &changes[object]) }
                 switch Readiness(of: document) {
@@ -105,6 +113,10 @@ struct AwaitedObject: Hashable, Sendable {
                 case .failed(let why):
                     throw CoterieError(.failed, "\(object.text) has failed: \(why)", hint: object.hint(document))
                 case .waits(let why):
+                    if left.isEmpty, watch?.query != query || watch?.hasEnded == true {
+                        watch?.cancel()
+                        watch = ObjectWatch(query, since: document, client)
+                    }
                     left.append(object)
                     hints.append(object.hint(document))
                     if reasons[object.text] != why { writeError("coterie: \(object.text): \(why)") }
@@ -119,7 +131,7 @@ struct AwaitedObject: Hashable, Sendable {
                     .deadline, "not ready in time: \(all)",
                     hint: hints[open.firstIndex { changes[$0]?.isStalled == true } ?? 0])
             }
-            await loop.sleep(.milliseconds(100))
+            await watch?.nextChange(within: min(readInterval, deadline - loop.now), on: loop)
         }
     }
 
