@@ -35,12 +35,22 @@ struct PodReserves: Sendable {
     }
 }
 
+extension QueueCommand {
+    /// The holder for which this command asks for the next jobs; nil for all other commands.
+    fileprivate var reservingHolder: UInt64? {
+        switch self {
+        case .reserve(_, let holder, 1...), .reserveAhead(_, let holder, 1...): holder
+        default: nil
+        }
+    }
+}
+
 extension NodeCore {
     /// Notes a command of a pod. Returns true if it is held back, and so must not be submitted.
     mutating func withholds(_ command: ClientCommand, from authority: Authority, origin: CommandOrigin) -> Bool {
         guard case .pod(let pod) = authority, case .queue(let queue) = command.command else { return false }
         jobOutcomes.count(queue, of: pod, now: now)
-        guard case .reserve(_, _, 1...) = queue else { return false }
+        guard queue.reservingHolder != nil else { return false }
         let reserve = PodReserves.Reserve(
             pod: pod, command: command, origin: origin, until: now + (command.wait ?? .zero))
         // Do not hold back the repetition of a reserve that was already applied: it must get the same jobs again.
@@ -56,7 +66,7 @@ extension NodeCore {
     mutating func withholds(_ result: Result<StateResult, CoterieError>, for origin: CommandOrigin) -> Bool {
         guard !podReserves.submitted.isEmpty, let reserve = podReserves.submitted.removeValue(forKey: origin),
             case .success(.queue(.reserved(let jobs))) = result,
-            case .queue(.reserve(_, let holder, _)) = reserve.command.command
+            case .queue(let queue) = reserve.command.command, let holder = queue.reservingHolder
         else { return false }
         guard jobs.isEmpty else {
             var holders: Set<UInt64> = podReserves.grants[reserve.pod]?.holders ?? []

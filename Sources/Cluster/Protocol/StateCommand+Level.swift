@@ -1,5 +1,6 @@
 // The feature level that each command of the log needs, and the command that changes the level.
 import Model
+import Queues
 import ScatterJobs
 import Wire
 
@@ -14,7 +15,13 @@ public enum LevelCommand: Hashable, Sendable {
 
 extension StateCommand {
     /// The lowest feature level at which the log may contain this command; 0 if every cluster takes it.
-    public var neededLevel: Int { if case .scatter(let command) = self { command.neededLevel } else { 0 } }
+    public var neededLevel: Int {
+        switch self {
+        case .scatter(let command): command.neededLevel
+        case .queue(let command): command.neededLevel
+        default: 0
+        }
+    }
 }
 
 extension ClientCommand {

@@ -47,6 +47,10 @@ public final class ClusterAccess: LeaseService, QueueService {
         }
     }
 
+    public func featureLevel(done: @escaping (Result<Int, CoterieError>) -> Void) {
+        client.query(.version) { done($0.map { Int(clamping: $0["usableFeatureLevel"]?.intValue ?? 0) }) }
+    }
+
     private static func unexpected(_ result: StateResult) -> CoterieError {
         CoterieError(.failed, "an answer of the wrong kind: \(result)")
     }

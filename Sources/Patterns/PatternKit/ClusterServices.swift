@@ -16,4 +16,6 @@ public protocol QueueService: AnyObject {
     func queue(_ command: QueueCommand, wait: TimeSpan?, done: @escaping (Result<QueueResult, CoterieError>) -> Void)
     /// How many jobs of the tube are ready or delayed.
     func waitingJobs(in tube: String, done: @escaping (Result<Int, CoterieError>) -> Void)
+    /// The feature level whose commands the queues take.
+    func featureLevel(done: @escaping (Result<Int, CoterieError>) -> Void)
 }

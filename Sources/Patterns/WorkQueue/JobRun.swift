@@ -26,6 +26,7 @@ final class JobRun {
 
     private unowned let worker: Worker
     let job: ReservedJob
+    private let isAhead: Bool
     private(set) var stage = Stage.waiting
     private var process: (any JobProcess)?
     private let controller: ReservationRenewer
@@ -43,8 +44,9 @@ final class JobRun {
     private var isOverTime = false
     private var backOff = BackOff(first: .milliseconds(100), longest: .seconds(5))
 
-    init(_ worker: Worker, _ job: ReservedJob, asked: MonotonicTime) {
+    init(_ worker: Worker, _ job: ReservedJob, asked: MonotonicTime, isAhead: Bool) {
         self.worker = worker
+        self.isAhead = isAhead
         self.job = job
         controller = ReservationRenewer(loop: worker.loop, service: worker.service, job: job, asked: asked)
         timer = LoopTimer(loop: worker.loop)
@@ -162,6 +164,7 @@ final class JobRun {
         timer.stop()
         limitTimer?.stop()
         dyingTimer?.close()
+        worker.commandEnded(succeeded: exit.code == 0 && exit.abnormalEnd == nil, launchedAt: launchedAt)
         if isLost { return finish() }
         func failure(_ reason: String, cause: Cause = .other) -> JobFailure {
             var failure = JobFailure(
@@ -217,6 +220,9 @@ final class JobRun {
         tell(.giveBack(id: job.id, lease: job.lease, delayMilliseconds: UInt64(clamping: delay.milliseconds)), .release)
     }
 
+    /// Returns a job that was reserved ahead and has not started. That is no outcome, so it is neither counted nor logged.
+    func giveBackUnstarted() { tell(.giveBack(id: job.id, lease: job.lease, delayMilliseconds: 0), nil) }
+
     private func fail(_ failure: JobFailure, _ verdict: WorkerOptions.Verdict) {
         worker.report("worker: item \(job.id): \(failure.reason): \(verdict)")
         let delay = verdict == .bury ? nil : UInt64(clamping: worker.options.delay(reserves: job.reserves).milliseconds)
@@ -225,39 +231,44 @@ final class JobRun {
 
     /// Reports the job's outcome to the queue. The worker reserves the next job at once, so that the outcome and the
     /// reserve request share one entry of the replicated log.
-    private func tell(_ command: QueueCommand, _ verdict: WorkerOptions.Verdict) {
+    private func tell(_ command: QueueCommand, _ verdict: WorkerOptions.Verdict?) {
         stage = .reporting
         timer.stop()
-        send(command, verdict)
-        worker.reserveSoon()
+        if isAhead, verdict == nil || verdict == .delete {
+            worker.outcomes.add(command) { [weak self] result in
+                if let result { self?.answered(result, verdict) } else { self?.send(command, verdict) }
+            }
+        } else {
+            send(command, verdict)
+        }
+        worker.reports(self)
     }
 
     /// Sends the outcome to the queue until the queue has answered. The lease is renewed meanwhile.
-    private func send(_ command: QueueCommand, _ verdict: WorkerOptions.Verdict) {
+    private func send(_ command: QueueCommand, _ verdict: WorkerOptions.Verdict?) {
         worker.service.queue(command, wait: nil) { [weak self] result in
             guard let self else { return }
             switch result {
-            case .success(.done):
-                worker.count(verdict)
-                finish()
-            case .success(.buried):
-                worker.count(.bury)
-                finish()
-            case .success(.notFound):
-                worker.report("worker: item \(job.id) was cancelled or deleted while its command ran")
-                finish()
-            case .success(.leaseExpired):
-                worker.report("worker: the lease of item \(job.id) had ended before the command did; it may run again")
-                finish()
-            case .success(let other):
-                worker.report("worker: item \(job.id): \(other)")
-                finish()
+            case .success(let answer): answered(answer, verdict)
             case .failure(let error):
-                worker.report("worker: item \(job.id): cannot \(verdict): \(error); tried again")
+                worker.report("worker: item \(job.id): cannot \(verdict ?? .release): \(error); tried again")
                 timer.start(after: backOff.next(using: &worker.generator)) { [weak self] in
                     self?.send(command, verdict)
                 }
             }
+        }
+    }
+
+    private func answered(_ result: QueueResult, _ verdict: WorkerOptions.Verdict?) {
+        defer { finish() }
+        guard let verdict else { return }
+        switch result {
+        case .done: worker.count(verdict)
+        case .buried: worker.count(.bury)
+        case .notFound: worker.report("worker: item \(job.id) was cancelled or deleted while its command ran")
+        case .leaseExpired:
+            worker.report("worker: the lease of item \(job.id) had ended before the command did; it may run again")
+        default: worker.report("worker: item \(job.id): \(result)")
         }
     }
 

@@ -4,6 +4,8 @@
 //     reserve ─▶ WORK_ITEM_FILE ─▶ command ─ 0 ─────────────────────────▶ delete
 //        ▲                           │      ├ 64–74 76–78 126 127 ────────▶ bury
 //        └───────── free place ◀─────┘      └ 75, anything else, signal ──▶ release, later and later
+//
+// With `--stream`, quick jobs are reserved ahead (``JobsAhead``), and their outcomes share commits (``OutcomeBatch``).
 import PatternKit
 import Client
 import EventLoop
@@ -16,6 +18,7 @@ public final class Worker: SuppliedContainer, ProgressSource {
     /// After the grace period, the worker gets this much time to end its commands and report their outcomes. Without
     /// this limit, a worker whose cluster is gone would never stop.
     private static let lastReportTime = TimeSpan.seconds(5)
+    private static let levelInterval: TimeSpan = .seconds(10)
 
     let loop: EventLoop
     let options: WorkerOptions
@@ -25,6 +28,15 @@ public final class Worker: SuppliedContainer, ProgressSource {
     /// The reserved jobs, by lease token. The job id would not do, because a job can be reserved again while the
     /// outcome of its last run is still unconfirmed.
     private var runs: [UInt64: JobRun] = [:]
+    /// The part of `runs` that has no outcome yet.
+    private var unfinished: [UInt64: JobRun] = [:]
+    private var ahead: JobsAhead
+    private let aheadTimer: LoopTimer
+    /// Whether the cluster can reserve jobs ahead. If not, it is asked again from `levelDueAt` on.
+    private var mayReserveAhead: Bool = false
+    private var levelDueAt: MonotonicTime = .zero
+    private var isAskingAhead: Bool = false
+    let outcomes: OutcomeBatch
     private let holder: UInt64
     /// A random text in the environment of all commands, by which the guard (a watchdog process) finds their processes.
     private let mark: String
@@ -68,6 +80,9 @@ public final class Worker: SuppliedContainer, ProgressSource {
         timer = LoopTimer(loop: loop)
         graceTimer = LoopTimer(loop: loop)
         pauseTimer = LoopTimer(loop: loop)
+        ahead = JobsAhead(concurrency: options.concurrency)
+        aheadTimer = LoopTimer(loop: loop)
+        outcomes = OutcomeBatch(loop: loop, service: service)
         var anchoredOptions = options
         if let here = getcwd(nil, 0) {
             anchoredOptions.command = anchored(options.command, in: String(cString: here))
@@ -109,7 +124,7 @@ public final class Worker: SuppliedContainer, ProgressSource {
         var account = FlowAccount(options.tubes.joined(separator: ","), unit: "jobs", policy: .backlogOnly)
         account.delivered = Int(deleted)
         account.failed = Int(released + buried)
-        account.waiting = runs.count
+        account.waiting = runs.count + ahead.count
         return [account]
     }
 
@@ -126,16 +141,27 @@ public final class Worker: SuppliedContainer, ProgressSource {
         }
     }
 
+    /// How many more commands may run now.
+    private var idlePlaces: Int {
+        var places: Int = breaker.isOpen ? 1 : options.concurrency
+        for run in unfinished.values where run.isActive {
+            guard !run.job.isSuspect else { return 0 }
+            places -= 1
+        }
+        return pauseTimer.isActive ? 0 : places
+    }
+
     private var freePlaces: Int {
-        let active = runs.values.filter(\.isActive)
-        guard !pauseTimer.isActive, !active.contains(where: \.job.isSuspect) else { return 0 }
         // A finished run stays in `runs` until the queue confirms its outcome. Such runs do not count against the
         // concurrency, so limit the total number of runs separately.
-        let room = 2 * options.concurrency + StartBreaker.streak - runs.count
-        return min((breaker.isOpen ? 1 : options.concurrency) - active.count, room)
+        min(idlePlaces, 2 * options.concurrency + StartBreaker.streak - runs.count)
     }
 
     private func reserve() {
+        startJobsAhead()
+        // Outcomes wait only while more are about to follow. They also share the log entry of a request for jobs.
+        if reserveAhead() || ahead.isEmpty && idlePlaces > 0 || isStopping { outcomes.send() }
+        guard ahead.isEmpty else { return }
         guard !isAsking, !isStopping, case let free = freePlaces, free > 0 else { return }
         isAsking = true
         if options.hasStrictOrder, options.tubes.count > 1 { return reserve(inOrderFrom: 0) }
@@ -177,9 +203,7 @@ public final class Worker: SuppliedContainer, ProgressSource {
             if outage.end() { report("worker: the cluster answers again") }
             backOff.reset()
             for job in jobs {
-                if job.reserves > 1 { for earlier in runs.values where earlier.job.id == job.id { earlier.kill() } }
-                let run = JobRun(self, job, asked: asked)
-                runs[job.lease] = run
+                let run: JobRun = newRun(job, asked: asked, isAhead: false)
                 if isStopping || pauseTimer.isActive { run.giveBack() } else { run.start() }
             }
             // If the cluster answers at once instead of waiting for items, pause before the next request.
@@ -193,6 +217,13 @@ public final class Worker: SuppliedContainer, ProgressSource {
         case .failure(let error): failed(error)
         }
         endIfDone()
+    }
+
+    private func newRun(_ job: ReservedJob, asked: MonotonicTime, isAhead: Bool) -> JobRun {
+        if job.reserves > 1 { for earlier in unfinished.values where earlier.job.id == job.id { earlier.kill() } }
+        let run: JobRun = JobRun(self, job, asked: asked, isAhead: isAhead)
+        (runs[job.lease], unfinished[job.lease]) = (run, run)
+        return run
     }
 
     private func failed(_ error: CoterieError) {
@@ -212,9 +243,56 @@ public final class Worker: SuppliedContainer, ProgressSource {
         }
     }
 
+    // MARK: - Jobs that are reserved ahead
+
+    /// Returns whether it has sent a request.
+    private func reserveAhead() -> Bool {
+        guard options.stream != nil, !isAsking, !isStopping, !breaker.isOpen else { return false }
+        guard mayReserveAhead else {
+            askForLevel()
+            return false
+        }
+        // Unconfirmed outcomes must not pile up.
+        let count: Int = min(ahead.wanted, 2 * JobsAhead.limit - runs.count)
+        guard count > 0 else { return false }
+        (isAsking, isAskingAhead) = (true, true)
+        let asked: MonotonicTime = loop.now
+        // In strict order, each job of a later tube needs a look at the earlier ones.
+        let tubes: [String] = options.hasStrictOrder ? Array(options.tubes.prefix(1)) : options.tubes
+        service.queue(.reserveAhead(tubes: tubes, holder: holder, count: count), wait: nil) { [weak self] result in
+            guard let self else { return }
+            (isAsking, isAskingAhead) = (false, false)
+            // After an error the worker goes back to ordinary requests, which report an error that lasts.
+            let jobs: [ReservedJob] = if case .success(.reserved(let jobs)) = result { jobs } else { [] }
+            ahead.add(jobs, asked: asked, now: loop.now)
+            reserve()
+            endIfDone()
+        }
+        return true
+    }
+
+    private func askForLevel() {
+        guard loop.now >= levelDueAt else { return }
+        levelDueAt = loop.now + Worker.levelInterval
+        service.featureLevel { [weak self] result in
+            if case .success(let level) = result, level >= FeatureLevel.jobsAhead { self?.mayReserveAhead = true }
+        }
+    }
+
+    private func startJobsAhead() {
+        guard let deadline = ahead.deadline else { return }
+        guard !isStopping, !breaker.isOpen, loop.now < deadline else {
+            for held in ahead.takeAll() { newRun(held.job, asked: held.asked, isAhead: true).giveBackUnstarted() }
+            return outcomes.send()
+        }
+        while idlePlaces > 0, let held = ahead.next() { newRun(held.job, asked: held.asked, isAhead: true).start() }
+        // A timer that runs already is early enough, because only the end of a job brings the deadline forward.
+        if !aheadTimer.isActive { aheadTimer.start(at: deadline) { [weak self] in self?.reserve() } }
+    }
+
     // MARK: - Used by runs
 
-    var isRunningCommands: Bool { runs.values.contains { $0.stage == .running } }
+    var isRunningCommands: Bool { unfinished.values.contains { $0.stage == .running } }
 
     /// A job that is suspected of having crashed a worker must run alone, so that another crash affects no other job.
     func mayLaunch(_ job: ReservedJob) -> Bool { !job.isSuspect || !isRunningCommands }
@@ -227,8 +305,18 @@ public final class Worker: SuppliedContainer, ProgressSource {
         }
     }
 
+    func commandEnded(succeeded: Bool, launchedAt: MonotonicTime) {
+        ahead.jobEnded(succeeded: succeeded, after: loop.now - launchedAt)
+    }
+
+    /// The run has its outcome, so its place is free.
+    func reports(_ run: JobRun) {
+        unfinished[run.job.lease] = nil
+        reserveSoon()
+    }
+
     func ended(_ run: JobRun) {
-        runs[run.job.lease] = nil
+        (runs[run.job.lease], unfinished[run.job.lease]) = (nil, nil)
         reserveSoon()
         endIfDone()
     }
@@ -271,7 +359,8 @@ public final class Worker: SuppliedContainer, ProgressSource {
         timer.stop()
         if isStopping { return hasten() }
         isStopping = true
-        if runs.isEmpty { return end() }
+        reserve()
+        if isDone { return end() }
         for run in runsInOrder where run.stage == .waiting { run.giveBack() }
         graceTimer.start(after: options.grace) { [weak self] in self?.hasten() }
     }
@@ -282,11 +371,16 @@ public final class Worker: SuppliedContainer, ProgressSource {
         guard !isEnding else { return }
         for run in runsInOrder { run.hasten() }
         graceTimer.start(after: Worker.lastReportTime) { [weak self] in
+            self?.isAskingAhead = false
             for run in self?.runsInOrder ?? [] { run.abandon() }
+            self?.endIfDone()
         }
     }
 
-    private func endIfDone() { if isStopping && runs.isEmpty { end() } }
+    /// Jobs that are being reserved ahead are awaited and given back, because they would count as lost otherwise.
+    private var isDone: Bool { isStopping && runs.isEmpty && !isAskingAhead }
+
+    private func endIfDone() { if isDone { end() } }
 
     private func end() {
         guard !isEnding else { return }
@@ -307,6 +401,8 @@ public final class Worker: SuppliedContainer, ProgressSource {
         timer.close()
         graceTimer.close()
         pauseTimer.close()
+        aheadTimer.close()
+        outcomes.close()
         watchdog?.dismiss()
         let done = stopping
         stopping = []

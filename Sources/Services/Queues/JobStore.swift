@@ -55,6 +55,8 @@ struct QueuedJob: Sendable {
     var hasKey = false
     /// Whether the job's ``JobOutcome`` is kept after the job is deleted.
     var isAwaited = false
+    /// Whether the job is reserved ahead, so that its worker may not have started it.
+    var isAhead: Bool = false
 
     var attempts: UInt32 { reserves &- forgiven }
 

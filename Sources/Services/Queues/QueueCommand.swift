@@ -65,7 +65,7 @@ public enum QueueCommand: Sendable, Hashable {
 
     /// The pipelined commands of one connection: puts, reserves, deletes, releases, burials and touches. Executes them
     /// in order, and stops before the first that would fail or find no job, or after a reserve that got fewer jobs
-    /// than it asked for.
+    /// than it asked for. It may also complete or give back jobs that were reserved ahead.
     case pipeline([QueueCommand])
     /// Puts a job whose ``JobOutcome`` is kept after the job is gone.
     case putAwaited(NewJob)
@@ -78,9 +78,22 @@ public enum QueueCommand: Sendable, Hashable {
     /// Deletes a job in any state. Its worker finds out at the next touch.
     case cancel(id: UInt64)
 
+    /// Like ``reserve(tubes:holder:count:)``, for jobs that the worker may never start: see `QueueMachine+Ahead.swift`.
+    /// It never waits.
+    case reserveAhead(tubes: [String], holder: UInt64, count: Int)
+
+    /// The lowest feature level at which the log may contain this command; 0 if every cluster takes it.
+    public var neededLevel: Int {
+        switch self {
+        case .reserveAhead: FeatureLevel.jobsAhead
+        case .pipeline(let commands): commands.reduce(0) { max($0, $1.neededLevel) }
+        default: 0
+        }
+    }
+
     public var needsLevel2: Bool {
         switch self {
-        case .pipeline, .putAwaited, .complete, .fail, .giveBack, .cancel: true
+        case .pipeline, .putAwaited, .complete, .fail, .giveBack, .cancel, .reserveAhead: true
         case .put, .reserve, .reserveJob, .delete, .release, .bury, .touch, .kick, .kickJob, .pause, .purge, .setTube,
             .releaseHolder:
             false
@@ -166,8 +179,8 @@ extension QueueCommand {
             writer.u8(1)
             writer.count(jobs.count)
             for job in jobs { job.encode(into: &writer) }
-        case .reserve(let tubes, let holder, let count):
-            writer.u8(2)
+        case .reserve(let tubes, let holder, let count), .reserveAhead(let tubes, let holder, let count):
+            if case .reserve = self { writer.u8(2) } else { writer.u8(20) }
             writer.count(tubes.count)
             for tube in tubes { writer.string(tube) }
             writer.varint(holder)
@@ -265,12 +278,7 @@ extension QueueCommand {
             jobs.reserveCapacity(count)
             for _ in 0..<count { jobs.append(try NewJob(decoding: &reader)) }
             self = .put(jobs)
-        case 2:
-            var tubes: [String] = []
-            for _ in 0..<(try reader.count(max: .watchedQueues)) {
-                tubes.append(try reader.string(max: .nameBytes))
-            }
-            self = .reserve(tubes: tubes, holder: try reader.varint(), count: try reader.quantity())
+        case 2: self = .reserve(tubes: try reader.tubes(), holder: try reader.varint(), count: try reader.quantity())
         case 3: self = .reserveJob(id: try reader.varint(), holder: try reader.varint())
         case 4:
             self = .delete(
@@ -317,12 +325,20 @@ extension QueueCommand {
             self = .giveBack(
                 id: try reader.varint(), lease: try reader.varint(), delayMilliseconds: try reader.varint())
         case 19: self = .cancel(id: try reader.varint())
+        case 20:
+            self = .reserveAhead(tubes: try reader.tubes(), holder: try reader.varint(), count: try reader.quantity())
         default: throw .invalid(at: at, what: "queue command")
         }
     }
 }
 
 extension ByteReader {
+    fileprivate mutating func tubes() throws(WireError) -> [String] {
+        var tubes: [String] = []
+        for _ in 0..<(try count(max: .watchedQueues)) { tubes.append(try string(max: .nameBytes)) }
+        return tubes
+    }
+
     /// Reads a number up to 2^32 - 1. Do not use it for the length of a list: `count(max:)` does that, and also checks
     /// that enough bytes follow.
     mutating func quantity() throws(WireError) -> Int {

@@ -43,6 +43,7 @@ extension QueueMachine {
             precondition(isInPlace, "job \(job.id) is not where its position says")
             let lease = leases[slot]
             precondition((lease != nil) == (job.state == .reserved), "reserved jobs have a lease, others have none")
+            precondition(lease != nil || !job.isAhead, "only a reserved job is reserved ahead")
             if let lease, lease.holder != 0 { precondition(holders[lease.holder]?.contains(job.id) == true) }
             let key = keyOfJob[slot]
             precondition((key != nil) == job.hasKey)

@@ -31,8 +31,10 @@ extension QueueMachine {
         case .delete(let id, let lease): isHeld(id, under: lease)
         case .release(let id, let lease, _, _), .bury(let id, let lease, _), .touch(let id, let lease):
             isHeld(id, under: lease)
-        case .reserveJob, .kick, .kickJob, .pause, .purge, .setTube, .releaseHolder, .pipeline, .putAwaited, .complete,
-            .fail, .giveBack, .cancel:
+        case .complete(let id, let lease, _), .giveBack(let id, let lease, _):
+            slot(of: id).map { store[$0].isAhead && leases[$0]?.token == lease } ?? false
+        case .reserveJob, .kick, .kickJob, .pause, .purge, .setTube, .releaseHolder, .pipeline, .putAwaited, .fail,
+            .cancel, .reserveAhead:
             false
         }
     }

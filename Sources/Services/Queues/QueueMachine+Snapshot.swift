@@ -7,7 +7,7 @@
 //     jobs, by id: fields · [key] · [lease] · body
 //
 // Version 2, written from feature level 2 on, adds real time, wall time, the last token, failures and outcomes after the
-// totals, and forgiven attempts and the awaited flag to each job.
+// totals, and forgiven attempts and flags to each job: 1 if it is awaited, and from level 8 on, 2 if it is reserved ahead.
 //
 // Equal states encode to equal bytes, whatever history led to them. The snapshot holds no slots, heap positions or hash
 // tables: decoding rebuilds them.
@@ -63,7 +63,7 @@ extension QueueMachine {
             }
             if isAtLevel2 {
                 writer.varint(UInt64(job.forgiven))
-                writer.bool(job.isAwaited)
+                writer.u8((job.isAwaited ? 1 : 0) | (job.isAhead ? 2 : 0))
             }
             writer.optional(keyOfJob[slot]) { $0.string($1) }
             if let lease = leases[slot] {
@@ -171,7 +171,9 @@ extension QueueMachine {
         job.kicks = try reader.count32()
         if isAtLevel2 {
             job.forgiven = try reader.count32()
-            job.isAwaited = try reader.bool()
+            let flags: UInt8 = try reader.u8()
+            guard flags < (state == .reserved ? 4 : 2) else { throw .invalid(at: at, what: "flags of a job") }
+            (job.isAwaited, job.isAhead) = (flags & 1 != 0, flags & 2 != 0)
         }
         let key = try reader.optional { (r: inout ByteReader) throws(WireError) in try r.string(max: Limits.nameBytes) }
         job.hasKey = key != nil

@@ -53,6 +53,7 @@ extension QueueMachine {
             totals.buried -= 1
         case .reserved:
             removed = slot
+            store[slot].isAhead = false
             record?.end(store[slot].id)
             stopTimer(slot)
             tubeTable[tube]?.reserved -= 1
@@ -216,6 +217,10 @@ extension QueueMachine {
 
     private mutating func endLeases() {
         while let slot = timers.first, store[slot].deadline <= logTime {
+            if store[slot].isAhead {
+                loseAhead(slot)
+                continue
+            }
             leave(slot)
             record?.explain(store[slot].id, .timedOut)
             store[slot].timeouts &+= 1

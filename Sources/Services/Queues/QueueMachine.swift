@@ -157,7 +157,9 @@ public struct QueueMachine: Sendable {
         switch command {
         case .put(let jobs): return put(jobs, payload)
         case .reserve(let tubes, let holder, let count):
-            return reserve(tubes: tubes, holder: holder, count: count, index: index)
+            return reserve(tubes: tubes, holder: holder, count: count, isAhead: false, index: index)
+        case .reserveAhead(let tubes, let holder, let count):
+            return reserve(tubes: tubes, holder: holder, count: count, isAhead: true, index: index)
         case .reserveJob(let id, let holder): return reserveJob(id, holder: holder, index: index)
         case .delete(let id, let lease): return delete(id, lease: lease, result: [])
         case .release(let id, let lease, let priority, let delay):
@@ -287,7 +289,9 @@ public struct QueueMachine: Sendable {
         return nil
     }
 
-    private mutating func reserve(tubes names: [String], holder: UInt64, count: Int, index: UInt64) -> QueueResult {
+    private mutating func reserve(tubes names: [String], holder: UInt64, count: Int, isAhead: Bool, index: UInt64)
+        -> QueueResult
+    {
         // Duplicate names are ignored. The order of the tubes does not matter, because (priority, id) orders all jobs.
         var seen: Set<Int> = []
         var tubes: [Int] = []
@@ -304,7 +308,7 @@ public struct QueueMachine: Sendable {
                 if let current = best, !ByPriority.precedes(slot, current, in: store) { continue }
                 best = slot
             }
-            guard let slot = best else { break }
+            guard let slot = best, !isAhead || store[slot].mayBeReservedAhead else { break }
             bytes += Int(store[slot].body.count)
             if !jobs.isEmpty, bytes > QueueLimits.reserveBytes { break }
             // A job that is suspected of crashing its workers is handed out alone, so that its worker can run it in
@@ -314,6 +318,7 @@ public struct QueueMachine: Sendable {
             leave(slot)
             let token = takeToken(index: index, position: jobs.count)
             jobs.append(enterReserved(slot, holder: holder, token: token))
+            store[slot].isAhead = isAhead
             if isAlone { break }
         }
         if names.count > 1, !jobs.isEmpty, holder != 0 { tubesOfHolder[holder] = names }
@@ -367,10 +372,15 @@ public struct QueueMachine: Sendable {
         switch reserved(id, under: lease) {
         case .failure(let result): return result
         case .slot(let slot):
+            let wasAhead: Bool = store[slot].isAhead
             leave(slot)
             record?.explain(id, .released)
-            store[slot].releases &+= 1
-            store[slot].forgiven &+= 1
+            if wasAhead {
+                store[slot].reserves &-= 1
+            } else {
+                store[slot].releases &+= 1
+                store[slot].forgiven &+= 1
+            }
             store[slot].delay = delay
             if delay > 0 { enterDelayed(slot, for: delay) } else { enterReady(slot) }
             return .done
@@ -411,6 +421,7 @@ public struct QueueMachine: Sendable {
         switch reserved(id, under: lease) {
         case .failure(let result): return result
         case .slot(let slot):
+            store[slot].isAhead = false
             store[slot].deadline = logTime + store[slot].ttr
             timers.update(at: Int(store[slot].timerIndex), in: &store)
             return .done
@@ -485,6 +496,10 @@ public struct QueueMachine: Sendable {
         let ids = (holders[holder] ?? []).sorted()
         for id in ids {
             guard let slot = slot(of: id) else { continue }
+            if store[slot].isAhead {
+                loseAhead(slot)
+                continue
+            }
             leave(slot)
             record?.explain(id, .lost)
             if isAtLevel2 {

@@ -121,6 +121,7 @@ private struct Facts: AccessFacts {
             let id = UInt64(number)
             add("put", name, .put([NewJob(tube: name, body: [])]))
             add("take", name, .reserve(tubes: [name], holder: 1, count: 1))
+            add("take", name, .reserveAhead(tubes: [name], holder: 1, count: 1))
             add("take", name, .reserveJob(id: id, holder: 1))
             add("take", name, .delete(id: id, lease: nil))
             add("take", name, .delete(id: id, lease: 7))

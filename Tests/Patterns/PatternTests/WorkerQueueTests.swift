@@ -40,6 +40,10 @@ struct WorkerQueueTests {
         func waitingJobs(in tube: String, done: @escaping (Result<Int, CoterieError>) -> Void) {
             loop.beforeWaiting { [totals] in done(.success(Int(totals.ready + totals.delayed))) }
         }
+
+        func featureLevel(done: @escaping (Result<Int, CoterieError>) -> Void) {
+            loop.beforeWaiting { done(.success(FeatureLevel.highest)) }
+        }
     }
 
     private final class Bench {

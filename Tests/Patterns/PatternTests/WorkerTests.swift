@@ -30,6 +30,10 @@ struct WorkerTests {
             loop.beforeWaiting { [count = ready.count] in done(.success(count)) }
         }
 
+        func featureLevel(done: @escaping (Result<Int, CoterieError>) -> Void) {
+            loop.beforeWaiting { done(.success(FeatureLevel.highest)) }
+        }
+
         func put(_ id: UInt64, _ body: String, ttr: UInt64 = 10_000) {
             ready.append(
                 ReservedJob(

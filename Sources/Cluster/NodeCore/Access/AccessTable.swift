@@ -323,7 +323,7 @@ public enum AccessTable {
             // Compare with the last tube first, because the jobs of one command nearly always go to one tube.
             for job in jobs where job.tube != tubes.last && !tubes.contains(job.tube) { tubes.append(job.tube) }
             return queues(tubes, .put)
-        case .reserve(let tubes, _, _): return queues(tubes, .work)
+        case .reserve(let tubes, _, _), .reserveAhead(let tubes, _, _): return queues(tubes, .work)
         case .reserveJob(let id, _), .delete(let id, _), .release(let id, _, _, _), .bury(let id, _, _),
             .touch(let id, _), .kickJob(let id), .complete(let id, _, _), .fail(let id, _, _, _),
             .giveBack(let id, _, _):

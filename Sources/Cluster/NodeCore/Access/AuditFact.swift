@@ -123,7 +123,7 @@ public struct AuditFact: Hashable, Sendable {
     private static func words(_ command: QueueCommand) -> (String, String, changes: Bool) {
         switch command {
         case .put(let jobs): ("queue.put", jobs.first?.tube ?? "", true)
-        case .reserve(let tubes, _, _): ("queue.reserve", tubes.first ?? "", true)
+        case .reserve(let tubes, _, _), .reserveAhead(let tubes, _, _): ("queue.reserve", tubes.first ?? "", true)
         case .reserveJob: ("queue.reserve", "", true)
         case .delete: ("queue.delete", "", true)
         case .release: ("queue.release", "", true)

@@ -57,7 +57,7 @@ extension ClientCommand {
 extension StateCommand {
     var isReserve: Bool {
         switch self {
-        case .queue(.reserve), .queue(.reserveJob): true
+        case .queue(.reserve), .queue(.reserveJob), .queue(.reserveAhead): true
         default: false
         }
     }
