@@ -460,7 +460,9 @@ for target in sources + testCode where hasScriptFlags && target.type != .system 
     // `--static-swift-stdlib` would also apply to the tests, and the toolchain has no static Testing library.
     if ["coterie", "coterie-console"].contains(target.name) {
         let runtime = ["-static-stdlib", "-l_FoundationCollections", "-l_FoundationCShims", "-lswiftSynchronization"]
-        target.linkerSettings = [.unsafeFlags(runtime, .when(configuration: .release))]
+        // `-static-stdlib` exports all symbols. Nothing looks them up, but the runtime reads through them at each start.
+        let symbols = ["-Xlinker", "--no-export-dynamic"]
+        target.linkerSettings = [.unsafeFlags(runtime + symbols, .when(configuration: .release))]
     }
 }
 

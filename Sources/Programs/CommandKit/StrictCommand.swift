@@ -10,8 +10,14 @@ package protocol UserProgramCommand: StrictCommand {
     var command: [String] { get }
 }
 
-/// The options that take one value. The parser does not list them, but each is a stored property of the command.
-package func singleOptions(of arguments: Any) -> [String] {
+/// The command's options that take one value; none if `words` repeat no option. Finding them takes over a millisecond.
+package func singleOptions(of command: any ParsableCommand, ifRepeatedIn words: [String]) -> [String] {
+    let given: [Substring] = words.filter { $0.hasPrefix("--") }.map { $0.prefix { $0 != "=" } }.sorted()
+    return zip(given, given.dropFirst()).contains { $0 == $1 } ? singleOptions(of: command) : []
+}
+
+/// The parser does not list these options, but each is a stored property of the command.
+private func singleOptions(of arguments: Any) -> [String] {
     Mirror(reflecting: arguments).children.flatMap { child -> [String] in
         if let group = child.value as? any ArgumentGroup { return singleOptions(of: group.content) }
         guard let option = child.value as? any ValueOption, !option.isList, let name = child.label else {

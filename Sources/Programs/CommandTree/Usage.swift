@@ -23,7 +23,9 @@ extension Coterie {
             listing.splitLists()
             command = listing
         }
-        if command is any StrictCommand { try refuseRepeats(of: singleOptions(of: command), in: words) }
+        if command is any StrictCommand {
+            try refuseRepeats(of: singleOptions(of: command, ifRepeatedIn: words), in: words)
+        }
         if let runner = command as? any UserProgramCommand, runner.command.isEmpty {
             let configuration = type(of: runner).configuration
             throw CoterieError(

@@ -35,7 +35,7 @@ extension ScatterCommand {
 
     /// The different values of each option that takes one.
     private func singleValues(in words: [String]) -> [String: Set<String>] {
-        let options = Set(singleOptions(of: self))
+        let options = Set(singleOptions(of: self, ifRepeatedIn: words))
         var values: [String: Set<String>] = [:]
         var rest: ArraySlice<String> = words[...]
         while let word = rest.popFirst() {

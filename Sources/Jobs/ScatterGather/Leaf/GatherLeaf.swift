@@ -61,7 +61,8 @@ public final class GatherLeaf: SuppliedContainer, ProgressSource {
     }
 
     public func start() throws(CoterieError) {
-        do { workspace = try Workspace(scratch: options.scratch) } catch {
+        // The workspace depends on the job. Only find out now whether one can be made.
+        do { rmdir(try makeScratch(in: options.scratch)) } catch {
             guard disk.isSuspected else { throw error }
             return failUnlessMoving { [report] in
                 report("leaf: \(error)")
