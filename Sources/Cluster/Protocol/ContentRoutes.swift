@@ -2,12 +2,6 @@
 import Model
 import Wire
 
-extension FeatureLevel {
-    /// All nodes take a client's writes as holders, and pass shipped files and images on to each other. Roots and
-    /// leaves take compressed messages.
-    public static let directTransfers: Int = 8
-}
-
 public struct ContentRoutes: TaggedRecord, Sendable {
     public struct Route: TaggedRecord, Sendable {
         public var node: NodeID

@@ -111,4 +111,9 @@ public enum FeatureLevel {
     public static let inPlaceJobs: Int = 8
     /// A client may commit cached results before the input, and ask the cache about a job that it does not create.
     public static let heldResults: Int = 8
+    /// A worker may reserve jobs ahead.
+    public static let jobsAhead: Int = 8
+    /// All nodes take a client's writes as holders, and pass shipped files and images on to each other. Roots and
+    /// leaves take compressed messages.
+    public static let directTransfers: Int = 8
 }

@@ -162,7 +162,7 @@ public final class ResultReader {
     }
 
     private func followingBlobs() -> [Blob] {
-        let steps: [ResultWindow.Step] = windows.flatMap(\.steps)
+        let steps: [ResultWindow.Step] = windows.flatMap { window in (0..<window.steps.count).map { window.steps[$0] } }
         let blobs: [Blob] = steps.prefix(ResultReader.blobsAhead).flatMap {
             handle.job.results[$0.batch].blobs.dropFirst().prefix(ResultReader.blobsAhead)
         }

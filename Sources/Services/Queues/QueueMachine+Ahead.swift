@@ -6,11 +6,6 @@
 //     touched                        an ordinary reservation from then on, because only running jobs are touched
 import Model
 
-extension FeatureLevel {
-    /// A worker may reserve jobs ahead.
-    public static let jobsAhead: Int = 8
-}
-
 extension QueuedJob {
     /// A shorter lease could end while the job waits in its worker.
     private static let shortestLeaseAhead: UInt64 = 1_000
