@@ -6,40 +6,54 @@ import Wire
 
 /// A table whose columns are as wide as their widest cell. Cells can be coloured; control characters are escaped.
 package struct Table {
-    private var rows: [[String]]
+    private var rows: [(cells: [String], widths: [Int])] = []
+    private var columnWidths: [Int] = []
 
     package init(_ headers: String...) { self.init(headers) }
-    package init(_ headers: [String]) { rows = [headers.map(TerminalText.line)] }
+    package init(_ headers: [String]) { add(headers) }
 
     package mutating func add(_ cells: String...) { add(cells) }
-    package mutating func add(_ cells: [String]) { rows.append(cells.map(TerminalText.line)) }
+
+    // A table may have a million cells, and this target is not optimised. Its `for` and `map` would look up generic types
+    // for each cell, so the loops here count by themselves.
+    package mutating func add(_ cells: [String]) {
+        let count: Int = cells.count
+        var (shown, widths): ([String], [Int]) = (cells, [Int](repeating: 0, count: count))
+        while columnWidths.count < count { columnWidths.append(0) }
+        var column: Int = 0
+        while column < count {
+            let cell: String = TerminalText.line(cells[column])
+            let width: Int = TerminalText.withoutColors(cell).count
+            (shown[column], widths[column]) = (cell, width)
+            if width > columnWidths[column] { columnWidths[column] = width }
+            column += 1
+        }
+        rows.append((shown, widths))
+    }
 
     package var isEmpty: Bool { rows.count == 1 }
 
     /// The table as text, without trailing spaces. With `headers` false the header line is omitted, but the widths stay
     /// the same.
     package func text(headers: Bool = true) -> String {
-        let columns = rows.map(\.count).max() ?? 0
-        let widths = (0..<columns).map { column in
-            rows.map { column < $0.count ? Table.width($0[column]) : 0 }.max() ?? 0
-        }
-        var out = ""
-        for (number, row) in rows.enumerated() where headers || number > 0 {
-            var line = ""
-            for (column, cell) in row.enumerated() {
-                line += cell
-                if column < row.count - 1 {
-                    line += String(repeating: " ", count: widths[column] - Table.width(cell) + 2)
+        var out: String = ""
+        for (cells, widths) in rows.dropFirst(headers ? 0 : 1) {
+            let count: Int = cells.count
+            var (column, padding): (Int, Int) = (0, 0)
+            while column < count {
+                if widths[column] > 0 || !cells[column].isEmpty {
+                    out += String(repeating: " ", count: padding)
+                    out += cells[column]
+                    padding = 0
                 }
+                padding += columnWidths[column] - widths[column] + 2
+                column += 1
             }
-            while line.hasSuffix(" ") { line.removeLast() }
-            out += line + "\n"
+            while out.utf8.last == UInt8(ascii: " ") { out.unicodeScalars.removeLast() }
+            out += "\n"
         }
         return out
     }
-
-    /// The width of a cell on the terminal, without the escape sequences of colours.
-    private static func width(_ cell: String) -> Int { TerminalText.withoutColors(cell).count }
 }
 
 extension JSONValue {
