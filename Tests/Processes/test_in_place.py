@@ -3,6 +3,7 @@
 import gzip
 import os
 import random
+import re
 import shutil
 import signal
 import subprocess
@@ -144,6 +145,29 @@ def test_only_unchanged_inputs_with_delivered_results_are_deleted(folder):
         assert folder.kept == {"in/open": "open and more"}
         del before["in/moved"], before["in/open"]
         assert folder.texts == before | {"in/moved.z": "moved", "in/edited.z": "edited", "in/open.z": "open"}
+
+
+def test_a_batch_syncs_each_file_and_folder_once_before_any_input_goes(folder):
+    made_by("strace", "-V")
+    names = [f"top/d{number % 2}/{number}" for number in range(40)]
+    job = folder.begin({name: name for name in names}).submit("command", "top/*/*", 'mv "$1" "$1.z"')
+    folder.client.run("gather", "wait", job)
+    trace = folder.home / "trace"
+    subprocess.run(["strace", "-fyo", trace, "-e", "trace=fsync,/^rename", *folder.client.program, "gather", "result", job],
+                   env=folder.client.environment, check=True, timeout=TIMEOUT)
+    calls = trace.read_text()
+    first_deletion = re.search(rf'rename\w*\([^"]*"{re.escape(str(folder.top))}/top/d\d/\d+"', calls).start()
+    synced = [re.findall(rf"fsync\(\d+<{re.escape(str(folder.top))}/?([^>]*)>", part) for part in (calls[:first_deletion], calls[first_deletion:])]
+    assert (sorted(synced[0]), synced[1]) == (sorted([name + ".z" for name in names] + ["", "top", "top/d0", "top/d1"]), [])
+    assert folder.texts == {name + ".z": name for name in names}
+
+
+def test_a_shard_may_take_the_name_that_an_earlier_one_of_its_batch_has_freed(folder):
+    leaf = 'case $1 in a) mv a a.z;; b) mv b a;; c) mkdir b; mv c b;; esac'
+    job = folder.begin({name: name for name in "abc"}).submit("command", "?", leaf)
+    folder.client.run("gather", "wait", job)
+    assert folder.deliver("command", job) == ""
+    assert (folder.texts, folder.kept) == ({"a.z": "a", "a": "b", "b/c": "c"}, {})
 
 
 def test_unseen_content_is_kept_and_nothing_is_written_twice(folder):

@@ -68,16 +68,25 @@ package final class OutputFolder: @unchecked Sendable {
     /// Installs whole archives, one after another, through one hidden directory. An empty one stands for a shard without files.
     package func install(_ archives: [(shard: Int, bytes: [UInt8])]) throws(CoterieError) {
         let staging = try Staging(self)
-        for (shard, bytes) in archives {
-            guard !bytes.isEmpty else {
-                try inPlace?.record?.begin(shard)
-                continue
+        do throws(CoterieError) {
+            for (shard, bytes) in archives {
+                guard !bytes.isEmpty else {
+                    try inPlace?.record?.begin(shard)
+                    continue
+                }
+                let installation = try Installation(in: staging, shard: shard)
+                try installation.take(bytes)
+                try installation.place()
             }
-            let installation = try Installation(in: staging, shard: shard)
-            try installation.take(bytes)
-            try installation.finish()
+        } catch {
+            // If this fails too, those shards keep their inputs, and the next delivery applies them again.
+            try? settle()
+            throw error
         }
+        try settle()
     }
+
+    private func settle() throws(CoterieError) { try inPlace?.settle(clashes: &clashes) }
 
     package var hasReceivedFile: Bool { owners.values.contains { !$0.isDirectory } }
 
@@ -167,6 +176,13 @@ package final class OutputFolder: @unchecked Sendable {
 
         /// Checks the unpacked files and moves them into place. Call this once, after the last bytes.
         package func finish() throws(CoterieError) {
+            let folder: OutputFolder? = staging?.folder
+            try place()
+            try folder?.settle()
+        }
+
+        /// Like ``finish()``, but the inputs that an in-place shard has deleted stay until the folder is settled.
+        fileprivate func place() throws(CoterieError) {
             guard let staging else { preconditionFailure("an installation is finished once") }
             var left: [TreeWriter.Written] = writer.written
             defer { discard(left) }

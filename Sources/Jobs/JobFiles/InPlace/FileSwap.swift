@@ -92,6 +92,15 @@ struct FileSwap {
         unlink(from)
     }
 
+    /// Has the kernel start to write a file, so that the disk works on many at once before ``sync(_:)`` waits for each.
+    static func beginSync(_ path: String) {
+        let descriptor: Int32 = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOFOLLOW)
+        guard descriptor >= 0 else { return }
+        // Linux writes the changed pages of a file that is said to be no longer needed.
+        posix_fadvise(descriptor, 0, 0, POSIX_FADV_DONTNEED)
+        close(descriptor)
+    }
+
     /// Waits until a file or folder is on its disk, as far as that disk can tell.
     static func sync(_ path: String) throws(CoterieError) {
         let descriptor: Int32 = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK)

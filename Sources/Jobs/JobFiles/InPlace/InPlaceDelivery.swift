@@ -4,6 +4,8 @@
 // (``DeliveredFiles``). An edited input stays, and so does the file of another shard: the new file is then saved beside
 // it. All other content goes into ``ReplacedFiles``. Each step depends only on what is on the disk, so a shard whose
 // delivery was interrupted can simply be applied again.
+//
+// An input is deleted only when its shard's files are on the disk. Shards wait for that together, until ``settle(clashes:)``.
 import EventLoop
 import Glibc
 import Model
@@ -30,6 +32,10 @@ package final class InPlaceDelivery: @unchecked Sendable {
     private let job: String
     private var delivered: DeliveredFiles
     private var replaced: ReplacedFiles
+    /// The shards whose files are in place, and whose inputs are still to be deleted.
+    private var unsettled: [Shard] = []
+    /// The relative paths of those inputs.
+    private var doomed: Set<[UInt8]> = []
 
     /// - Parameters:
     ///   - root: the absolute path without links.
@@ -55,9 +61,11 @@ package final class InPlaceDelivery: @unchecked Sendable {
 
     package func hasApplied(_ shard: Int) -> Bool { record?.applied.contains(shard) == true }
 
+    /// Call ``settle(clashes:)`` after the last shard of a batch, also if this throws.
     func apply(_ shard: Shard, inputs: inout UploadedFiles, clashes: inout NameClashes, describe: (Int) -> String)
         throws(CoterieError)
     {
+        if !unsettled.isEmpty, !shard.items.allSatisfy(isIndependent) { try settle(clashes: &clashes) }
         if let item = shard.items.first(where: { !hasRoom(for: $0) }) {
             return clashes.add(
                 problem: "no file of \(shard.name) is delivered, because \(shown(item.relativePath)) is in the way")
@@ -83,10 +91,40 @@ package final class InPlaceDelivery: @unchecked Sendable {
                 isWhole = false
             }
         }
-        guard isWhole, let record else { return }
-        if let problem = try deleteInputs(of: shard) { return clashes.add(problem: problem) }
+        guard isWhole, record != nil else { return }
+        guard !deletions(of: shard).isEmpty, shard.items.contains(where: { !$0.isDirectory }) else {
+            return try finish(shard)
+        }
+        unsettled.append(shard)
+        doomed.formUnion(shard.given.files.lazy.filter(\.value.isDeleted).map(\.key))
+    }
+
+    /// Waits until the files of the applied shards are on the disk, and then deletes their inputs.
+    func settle(clashes: inout NameClashes) throws(CoterieError) {
+        guard !unsettled.isEmpty else { return }
+        let shards: [Shard] = unsettled
+        (unsettled, doomed) = ([], [])
+        let items: [TreeWriter.Written] = shards.flatMap(\.items)
+        var seen: Set<[UInt8]> = []
+        let folders: [TreeWriter.Written] = items.filter { $0.isDirectory && seen.insert($0.key).inserted }
+        let files: [String] = items.filter { !$0.isDirectory }.map { root + $0.relativePath }
+        files.forEach(FileSwap.beginSync)
+        for path in files + folders.map({ root + $0.relativePath }) + [root] { try FileSwap.sync(path) }
+        for shard in shards {
+            if let problem = try deleteInputs(of: shard) { clashes.add(problem: problem) } else { try finish(shard) }
+        }
+    }
+
+    /// Whether the item fares the same before and after the waiting deletions. A file that exists may be one of those
+    /// inputs under another name, through a link or on a disk that ignores case.
+    private func isIndependent(_ item: TreeWriter.Written) -> Bool {
+        guard !doomed.contains(item.key) else { return false }
+        return fileStatus(root + item.relativePath) == nil || item.isDirectory && isFolder(item.relativePath)
+    }
+
+    private func finish(_ shard: Shard) throws(CoterieError) {
         // A retry can give the merge another result.
-        if shard.number != OutputFolder.merge { try record.finish(shard.number) }
+        if shard.number != OutputFolder.merge { try record?.finish(shard.number) }
     }
 
     // MARK: - Folders
@@ -195,17 +233,20 @@ package final class InPlaceDelivery: @unchecked Sendable {
 
     // MARK: - Deleting
 
-    /// Returns why an input stays, if one does.
-    private func deleteInputs(of shard: Shard) throws(CoterieError) -> String? {
-        let deletions: [(path: String, fingerprint: String)] = shard.given.deletions.filter { deletion in
+    private func deletions(of shard: Shard) -> [(path: String, fingerprint: String)] {
+        shard.given.deletions.filter { deletion in
             let names: [String] = deletion.path.pathComponents()
             // Another shard may have written a file of that name.
             return delivered.files[Array(deletion.path.utf8)]?.job != job
                 && names.indices.dropFirst().allSatisfy { isFolder(names[..<$0].joined(separator: "/")) }
         }
+    }
+
+    /// The shard's files must be on the disk. Returns why an input stays, if one does.
+    private func deleteInputs(of shard: Shard) throws(CoterieError) -> String? {
+        let deletions: [(path: String, fingerprint: String)] = deletions(of: shard)
+        guard !deletions.isEmpty else { return nil }
         let results: [String] = shard.items.filter { !$0.isDirectory }.map { root + $0.relativePath }
-        guard !deletions.isEmpty, !results.isEmpty else { return nil }
-        for path in shard.items.map(\.relativePath) + [""] { try FileSwap.sync(root + path) }
         var taken: [(swap: FileSwap, path: String, examined: stat)] = []
         var problem: String?
         for (path, fingerprint) in deletions where fingerprint != Fingerprint.folder {
