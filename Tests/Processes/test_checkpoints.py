@@ -132,6 +132,27 @@ def test_only_a_renamed_version_is_restored(new_cluster):
             assert done.stderr.count(warning or "warning") == bool(warning), done.stderr
 
 
+def test_brief_shards_need_no_commit_each_and_the_others_among_them_continue(new_cluster):
+    with new_cluster(1) as cluster:
+        client = cluster.client()
+        before = client.json("status")["appliedIndex"]
+        assert scatter(client, "true", "--index=200", "--parallel=1").returncode == 0
+        assert client.json("status")["appliedIndex"] - before < 150
+        # A version that a successful shard has left behind must not count for the next one.
+        leaf = (f"case $COTERIE_SHARD in 3|7) if {FIRST}; then {SAVE}; exit 1; fi;; 5) {FIRST} && exit 1;; esac; "
+                f"cat state 2>/dev/null || echo none; {SAVE}")
+        done = scatter(client, leaf, "--index=9", "--parallel=1")
+        assert done.stdout.split() == ["saved" if shard in (3, 7) else "none" for shard in range(9)], done.stderr
+
+
+def test_the_shards_of_a_leaf_share_the_module_for_python(new_cluster):
+    with new_cluster(1) as cluster:
+        leaf = 'stat -c "%i %z" "$PYTHONPATH/sitecustomize.py"; [ $COTERIE_SHARD != 2 ] || rm -r "$PYTHONPATH"'
+        done = scatter(cluster.client(), leaf, "--index=4", "--parallel=1")
+        lines = done.stdout.splitlines()
+        assert len(lines) == 4 and len(set(lines[:3])) == 1, done.stderr
+
+
 def test_each_shard_begins_with_the_shipped_file(new_cluster):
     with new_cluster(1) as cluster:
         client = cluster.client()

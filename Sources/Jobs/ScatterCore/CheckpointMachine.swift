@@ -3,6 +3,8 @@
 //     opening ──▶ idle ──▶ announcing ──▶ uploading ──▶ committing ──▶ idle
 //                  └──▶ reporting ──▶ idle
 //
+// An attempt that will probably be brief may start without its opening, and then reports only if it turns out to last.
+//
 // The driver calls ``nextStep(now:)`` after each input, and several times a second.
 import Model
 import ScatterJobs
@@ -35,6 +37,8 @@ public struct CheckpointMachine: Sendable {
     private static let pauses: (first: Int, longest: Int, unanswered: Int) = (3, 30, 5)
     /// The pause between two uploads is this part of the attempt's age, so a short shard risks little of its work.
     private static let agePart: Int = 10
+    /// An attempt is brief for this part of `pace`. That is also the most work for which no successor or client may wait.
+    private static let briefPart: Int = 4
     /// How long an attempt may run without making the file, before it is told so. Its name may be mistyped.
     private static let absenceWarningDelay: TimeSpan = .seconds(60)
 
@@ -87,8 +91,21 @@ public struct CheckpointMachine: Sendable {
     /// See ``StoredCheckpoint/followsOutput``.
     public var followsOutput: Bool { report.followsOutput }
     private var isFenced: Bool { fencedAttempt == attempt.number }
+    private var hasReported: Bool { report.version.serial > 0 }
+
+    /// Whether the command has run for too short a time to be worth a commit.
+    public func isBrief(now: MonotonicTime) -> Bool { now - beganAt < pace / CheckpointMachine.briefPart }
 
     // MARK: - Before the command starts
+
+    /// Whether the command may start from nothing, and without ``opening(problem:)``. If another attempt stores a version
+    /// before this one has reported, the record refuses this one as outdated, so each version still continues the stored one.
+    /// - Parameters:
+    ///   - isKnown: whether the job's record has an entry for the shard, from a report or an adopted checkpoint.
+    ///   - followsBriefSuccess: whether the leaf's last attempt has succeeded while it ``isBrief(now:)``.
+    public func skipsOpening(isKnown: Bool, followsBriefSuccess: Bool) -> Bool {
+        !isKnown && followsBriefSuccess && !hasReported
+    }
 
     /// The report that shuts out earlier attempts. Once it is accepted, the stored version is the one to restore.
     public mutating func opening(problem: String = "") -> CheckpointReport {
@@ -102,6 +119,7 @@ public struct CheckpointMachine: Sendable {
     public mutating func began(from stored: StoredCheckpoint?, isRestored: Bool = true, now: MonotonicTime) {
         guard stage == .opening else { return }
         (stage, basis) = (.idle, stored)
+        if !hasReported { report.origin = attempt.number }
         report.basis = stored?.version ?? CheckpointVersion.absent
         isShortened = isRestored && stored?.followsOutput == true
         report.followsOutput = isShortened
@@ -189,6 +207,7 @@ public struct CheckpointMachine: Sendable {
     public mutating func abandon() { stage = .over }
 
     public mutating func nextStep(now: MonotonicTime) -> Step? {
+        if stage == .idle, !hasReported, isHurried || !isBrief(now: now) { owesReport = true }
         switch stage {
         case .idle where isOutdated:
             stage = .over

@@ -45,6 +45,29 @@ extension CheckpointMachine {
         #expect(machine.run(at: 0).contains { $0.file != nil } != hasResult && machine.isDone)
     }
 
+    @Test func onlyAnUnknownShardAfterABriefSuccessSkipsItsOpening() {
+        var machine = CheckpointMachine(shard: 0, run: 0, attempt: AttemptID(1), pod: "leaf")
+        #expect(machine.skipsOpening(isKnown: false, followsBriefSuccess: true))
+        #expect(!machine.skipsOpening(isKnown: true, followsBriefSuccess: true))
+        #expect(!machine.skipsOpening(isKnown: false, followsBriefSuccess: false))
+        _ = machine.opening()
+        #expect(!machine.skipsOpening(isKnown: false, followsBriefSuccess: true))
+    }
+
+    @Test func anAttemptWithoutAnOpeningReportsOnceItLastsOrIsStopped() {
+        var brief = CheckpointMachine(shard: 0, run: 0, attempt: AttemptID(7), pod: "leaf")
+        brief.began(from: nil, now: .zero)
+        #expect(brief.run(at: 0).isEmpty)
+        var (lasting, stopped): (CheckpointMachine, CheckpointMachine) = (brief, brief)
+        stopped.hurry()
+        for reports in [lasting.run(at: 1), stopped.run(at: 0)] {
+            #expect(reports.map(\.origin) == [7] && reports.first?.basis == .some(.absent))
+            #expect(reports.first?.pod == "leaf")
+        }
+        brief.ended(hasResult: true)
+        #expect(brief.run(at: 1).isEmpty && brief.isDone)
+    }
+
     @Test func aFailedUploadIsReportedAndRepeated() {
         var machine = running()
         machine.renamed()

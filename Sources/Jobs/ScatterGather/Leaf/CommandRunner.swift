@@ -57,6 +57,7 @@ final class CommandRunner: ShardRunner {
         self.options = options
         self.workspace = workspace
         grid = spec.grid.isEmpty ? nil : try? Grid(spec.grid)
+        if let python = checkpoints?.python { workspace.spare(python.folder) }
     }
 
     func run(_ task: ShardTask) {

@@ -166,6 +166,10 @@ final class Workspace: @unchecked Sendable {
         awaitClockTick()
     }
 
+    /// Lets a directory of the leaf's own outlast the shards, although it lies in one that is restored, such as `/tmp`.
+    /// - Parameter path: without links.
+    func spare(_ path: String) { for index in neighbours.indices { neighbours[index].spare([path]) } }
+
     /// Writes a shard that is a file into the working directory, and returns its relative path. An equal file that
     /// already exists is left as it is, and a different one is an error.
     func place(_ shard: ResultBuffer) throws(CoterieError) -> String {

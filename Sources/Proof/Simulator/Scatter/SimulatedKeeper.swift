@@ -44,7 +44,15 @@ extension World {
         }
         let keeper = SimulatedKeeper(id, task, of: job, pod: leaf.pod)
         leaf.keeper = keeper
-        open(keeper, at: leaf)
+        // Skipping must be safe whatever the leaf has run before, so every second shard tries it.
+        guard !keeper.shard.isMultiple(of: 2) else { return open(keeper, at: leaf) }
+        soon(keeper, at: leaf) { world in
+            let isKnown: Bool = world.oracle.replica.scatterJobs[job.id]?.checkpoints[keeper.shard] != nil
+            guard keeper.machine.skipsOpening(isKnown: isKnown, followsBriefSuccess: true) else {
+                return world.open(keeper, at: leaf)
+            }
+            try world.restore(keeper, at: leaf)
+        }
     }
 
     /// Calls back when the attempt has nothing more to store.

@@ -18,32 +18,56 @@ protocol CheckpointEvents: AnyObject {
     func read() -> [CheckpointEvent]
 }
 
+/// Keeps an instance of inotify from one attempt to the next. Closing one that has had a watch blocks for about 10 ms.
+final class SpareInotify {
+    private var instance: Int32?
+
+    deinit { if let instance { close(instance) } }
+
+    /// An instance without watches and events. Nil if the user has none left.
+    fileprivate func take() -> Int32? {
+        guard let spare = instance.take() else {
+            let new: Int32 = inotify_init1(O_NONBLOCK | O_CLOEXEC)
+            return new < 0 ? nil : new
+        }
+        readInotifyEvents(spare) { _, _ in }
+        return spare
+    }
+
+    fileprivate func keep(_ unused: Int32) { if let other = exchange(&instance, with: unused) { close(other) } }
+}
+
 final class NotifiedEvents: CheckpointEvents {
     private static let mask: UInt32 = UInt32(
         IN_CREATE | IN_MODIFY | IN_ATTRIB | IN_MOVED_FROM | IN_MOVED_TO | IN_DELETE | IN_ONLYDIR | IN_EXCL_UNLINK)
 
     private let instance: Int32
+    private let watch: Int32
     private let name: ArraySlice<UInt8>
+    private let spare: SpareInotify
 
     /// Nil if the user has no instance or watch left.
-    init?(of name: String, in directory: Int32) {
-        let instance: Int32 = inotify_init1(O_NONBLOCK | O_CLOEXEC)
-        guard instance >= 0 else { return nil }
-        guard inotify_add_watch(instance, CheckpointPlace.path(through: directory), NotifiedEvents.mask) >= 0 else {
+    init?(of name: String, in directory: Int32, using spare: SpareInotify) {
+        guard let instance = spare.take() else { return nil }
+        let watch: Int32 = inotify_add_watch(instance, CheckpointPlace.path(through: directory), NotifiedEvents.mask)
+        guard watch >= 0 else {
             close(instance)
             return nil
         }
-        (self.instance, self.name) = (instance, ArraySlice(name.utf8))
+        (self.instance, self.watch, self.name, self.spare) = (instance, watch, ArraySlice(name.utf8), spare)
     }
 
-    deinit { close(instance) }
+    deinit {
+        inotify_rm_watch(instance, watch)
+        spare.keep(instance)
+    }
 
     func read() -> [CheckpointEvent] {
         var events: [CheckpointEvent] = []
         readInotifyEvents(instance) { event, name in
             func has(_ bits: Int32) -> Bool { event.mask & UInt32(bits) != 0 }
             guard !has(IN_Q_OVERFLOW) else { return events.append(.overflow) }
-            guard name == self.name else { return }
+            guard event.wd == watch, name == self.name else { return }
             events.append(
                 has(IN_MODIFY | IN_CREATE)
                     ? .written : has(IN_MOVED_TO) ? .renamed : has(IN_ATTRIB) ? .touched : .removed)

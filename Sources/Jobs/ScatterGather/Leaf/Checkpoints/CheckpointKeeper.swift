@@ -22,7 +22,10 @@ final class LeafCheckpoints {
     var hostFiles: (watch: HostFileWatch, node: String)?
     /// Each warning costs a commit, so a leaf gives it once.
     fileprivate var warnings: Set<String> = []
+    /// See ``CheckpointMachine/skipsOpening(isKnown:followsBriefSuccess:)``.
+    fileprivate var followsBriefSuccess: Bool = false
     fileprivate let outputWarning: String
+    fileprivate let inotify: SpareInotify = SpareInotify()
     /// Nil unless the job's rules are ``JobChecks/checked``.
     let python: PythonFlushing?
 
@@ -99,12 +102,15 @@ final class CheckpointKeeper {
     /// Returns false if the attempt is no longer wanted.
     func fetch() async throws(CoterieError) -> Bool {
         try leaf.place.makeFolders()
+        let followsBriefSuccess: Bool = exchange(&leaf.followsBriefSuccess, with: false)
         var waitsUntil: MonotonicTime?
         while isWanted {
             do throws(CoterieError) {
-                if try await leaf.handle.checkpoint(of: shard).saving.contains(shard),
-                    loop.now < waitsUntil ?? .distantFuture
-                {
+                let list: CheckpointList = try await leaf.handle.checkpoint(of: shard)
+                if machine.skipsOpening(isKnown: !list.shards.isEmpty, followsBriefSuccess: followsBriefSuccess) {
+                    return true
+                }
+                if list.saving.contains(shard), loop.now < waitsUntil ?? .distantFuture {
                     if waitsUntil == nil {
                         leaf.report("leaf: shard \(shard) waits for its last attempt to save its work")
                     }
@@ -180,7 +186,7 @@ final class CheckpointKeeper {
         if stored?.isFetched == true { try leaf.place.installPartial() }
         self.findOutput = findOutput
         machine.began(from: stored?.version, isRestored: stored?.isFetched == true, now: loop.now)
-        let watch = CheckpointWatch(leaf.place)
+        let watch = CheckpointWatch(leaf.place, inotify: leaf.inotify)
         watch.onWarning = { [unowned self] text in
             machine.sawFile()
             warn(text)
@@ -272,6 +278,7 @@ final class CheckpointKeeper {
         guard !hasEnded else { return }
         look(isLast: true)
         hasEnded = true
+        leaf.followsBriefSuccess = hasResult && machine.isBrief(now: loop.now)
         if let text = machine.warningOfAbsence(of: leaf.place.path, hasResult: hasResult, now: loop.now) { warn(text) }
         if !hasResult, newest != nil, machine.followsOutput { warnOfOutput() }
         machine.ended(hasResult: hasResult)

@@ -48,6 +48,7 @@ final class CheckpointWatch {
     /// Called with a text that continues "shard 7 …".
     var onWarning: (String) -> Void = { _ in }
     private let place: CheckpointPlace
+    private let inotify: SpareInotify
     private var directory: (descriptor: Int32, events: any CheckpointEvents)?
     private var checkAt: MonotonicTime = .zero
     /// When the file now in place was renamed there, as long as it has not been taken.
@@ -56,7 +57,7 @@ final class CheckpointWatch {
     /// Whether a doubt about ``inPlace``, which may have ended its upload, has proved to be a `touch`.
     private var isCleared: Bool = false
 
-    init(_ place: CheckpointPlace) { self.place = place }
+    init(_ place: CheckpointPlace, inotify: SpareInotify) { (self.place, self.inotify) = (place, inotify) }
 
     deinit { if let directory { close(directory.descriptor) } }
 
@@ -154,7 +155,7 @@ final class CheckpointWatch {
             return false
         }
         if let replaced = directory.take() { close(replaced.descriptor) }
-        let notified: (any CheckpointEvents)? = NotifiedEvents(of: place.name, in: opened)
+        let notified: (any CheckpointEvents)? = NotifiedEvents(of: place.name, in: opened, using: inotify)
         directory = (opened, notified ?? PolledEvents(of: place.name, in: opened))
         (renamedAt, inPlace) = (nil, nil)
         return true

@@ -6,19 +6,20 @@ import Model
 import Transport
 
 final class PythonFlushing {
-    private let folder: String
-    private let name: String
+    /// Without links.
+    let folder: String
+    private let text: [UInt8]
 
     /// - Parameter name: the checkpoint's name, without its directory.
     init(before name: String, scratch: String) {
-        self.name = name
-        folder = "\(scratch)/coterie-python-\(hexadecimal(.random(in: 0 ... .max)))"
+        text = Array(PythonFlushing.module(for: name).utf8)
+        folder = "\(realPath(scratch) ?? scratch)/coterie-python-\(hexadecimal(.random(in: 0 ... .max)))"
     }
 
     deinit { RawPath(folder).remove() }
 
     /// Python imports `sitecustomize` as it starts. This one then imports the module that it hides, if there is one.
-    private var module: String {
+    private static func module(for name: String) -> String {
         """
         import os, sys
 
@@ -53,7 +54,7 @@ final class PythonFlushing {
     /// may have removed the file.
     func install(in variables: [String: String]) throws(CoterieError) -> [String: String] {
         try makeDirectory(folder, mode: 0o755)
-        let (path, text): (String, [UInt8]) = (folder + "/sitecustomize.py", Array(module.utf8))
+        let path: String = folder + "/sitecustomize.py"
         if readPrefix(ofFile: path, limit: text.count + 1) != text { try writeFileDurably(path, text, mode: 0o644) }
         let own: String = variables["PYTHONPATH"] ?? CommandProcess.inherited["PYTHONPATH"] ?? ""
         return variables.merging(["PYTHONPATH": own.isEmpty ? folder : "\(folder):\(own)"]) { $1 }
