@@ -8,10 +8,11 @@ public enum LinkCompression {
     private static let smallestBytes: Int = 1 << 10
 
     /// Returns nil if the input is small, or if compression would save less than a tenth.
-    public static func compress(_ bytes: [UInt8]) -> [UInt8]? {
+    /// - Parameter isThorough: saves another fifth of a log's bytes, at a quarter of the speed.
+    public static func compress(_ bytes: [UInt8], isThorough: Bool = false) -> [UInt8]? {
         guard bytes.count >= smallestBytes, let context = ZSTD_createCCtx() else { return nil }
         defer { ZSTD_freeCCtx(context) }
-        ZSTD_CCtx_setParameter(context, ZSTD_c_compressionLevel, 1)
+        ZSTD_CCtx_setParameter(context, ZSTD_c_compressionLevel, isThorough ? 7 : 1)
         // Nodes keep frames and pass them on, so the last receiver must be able to notice damage.
         ZSTD_CCtx_setParameter(context, ZSTD_c_checksumFlag, 1)
         return withUnsafeTemporaryAllocation(of: UInt8.self, capacity: ZSTD_compressBound(bytes.count)) { buffer in
@@ -37,9 +38,13 @@ public enum LinkCompression {
 
 extension Payload {
     /// This payload after an attempt to compress it, unless one has been made.
-    nonisolated(nonsending) public func packed(on loop: EventLoop) async -> Payload {
+    nonisolated(nonsending) public func packed(on loop: EventLoop, isThorough: Bool = false) async -> Payload {
         guard packing == .untried else { return self }
-        let frame: [UInt8]? = await loop.computing(over: bytes.count) { LinkCompression.compress(bytes) }
+        let frame: [UInt8]? = await loop.computing(over: bytes.count) {
+            LinkCompression.compress(bytes).flatMap {
+                isThorough ? LinkCompression.compress(bytes, isThorough: true) : $0
+            }
+        }
         return Payload(bytes, packing: frame.map { .frame($0) } ?? .useless)
     }
 

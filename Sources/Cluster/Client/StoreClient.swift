@@ -80,14 +80,14 @@ public final class StoreClient {
 
     /// Sends a request and returns the answer. Throws `unavailable` if the stream breaks; the request may then have
     /// been carried out.
-    /// - Parameter onArrival: called if the node confirms nearly all of the attachment before it answers.
-    nonisolated(nonsending) public func send(
-        _ request: [UInt8], attachment: [UInt8] = [], onArrival: (() -> Void)? = nil
-    ) async throws(CoterieError) -> [UInt8] {
-        try await exchange(request, attachment: Payload(attachment), onArrival: onArrival).bytes
+    nonisolated(nonsending) public func send(_ request: [UInt8], attachment: [UInt8] = []) async throws(CoterieError)
+        -> [UInt8]
+    {
+        try await exchange(request, attachment: Payload(attachment)).bytes
     }
 
-    /// Like ``send(_:attachment:onArrival:)``, but keeps compressed forms.
+    /// Like ``send(_:attachment:)``, but keeps compressed forms.
+    /// - Parameter onArrival: called if the node confirms nearly all of the attachment before it answers.
     nonisolated(nonsending) public func exchange(
         _ request: [UInt8], attachment: Payload, onArrival: (() -> Void)? = nil
     ) async throws(CoterieError) -> Payload {

@@ -30,6 +30,8 @@ final class HolderStreams {
     /// A job that moves less than this is not worth a connection to each node.
     private static let worthwhileBytes: Int = 1 << 20
     private static let timeout: TimeSpan = .seconds(300)
+    /// If a blob takes longer to arrive, one core can compress thoroughly as fast as the link carries the data.
+    private static let slowWrite: TimeSpan = .milliseconds(200)
     private static let routesLifetime: TimeSpan = .seconds(5)
     /// How long after one connection to a node the next may be tried.
     private static let redialInterval: TimeSpan = .seconds(30)
@@ -48,6 +50,7 @@ final class HolderStreams {
     /// Writes start in the order of their numbers.
     private var writes: (numbered: Int, started: Int) = (0, 0)
     private let windowChanged: LoopCondition = LoopCondition()
+    private var isLinkSlow: Bool = false
     private var isClosed: Bool = false
 
     init(loop: EventLoop, client: ClusterClient, job id: String) {
@@ -90,22 +93,21 @@ final class HolderStreams {
         while writes.started != number || !window.begin(put.bytes.count, now: loop.now) { await windowChanged.wait() }
         writes.started += 1
         windowChanged.signal()
+        var placed: ContentRequest = put
+        placed.attachment = await put.attachment.packed(on: loop, isThorough: isLinkSlow)
+        let ring: [NodeID] = routes?.ring.leavingOut(slow: speeds.slowNodes(now: loop.now)) ?? []
+        placed.relay = Array(ring.rotated(toStripe: put.stripe, ofJob: routes?.key ?? 0).prefix(routes?.copies ?? 0))
+        let began: MonotonicTime = loop.now
         var hasArrived: Bool = false
         func arrived() {
             guard !exchange(&hasArrived, with: true) else { return }
+            isLinkSlow = loop.now - began > HolderStreams.slowWrite
             window.end(put.bytes.count, now: loop.now)
             windowChanged.signal()
         }
         defer { arrived() }
-        let ring: [NodeID] = routes?.ring.leavingOut(slow: speeds.slowNodes(now: loop.now)) ?? []
-        let holders: [NodeID] = Array(
-            ring.rotated(toStripe: put.stripe, ofJob: routes?.key ?? 0).prefix(routes?.copies ?? 0))
-        var placed: ContentRequest = put
-        placed.relay = holders
         // The last holder passes the blob back to nodes that have had their turn. The next ones are about to receive.
-        let receiver: NodeID? = holders.last(where: isReachable)
-        let began: MonotonicTime = loop.now
-        let answer: [UInt8] = try await send(placed, to: receiver, onArrival: arrived)
+        let answer: [UInt8] = try await send(placed, to: placed.relay.last(where: isReachable), onArrival: arrived)
         for node in (try? Blob(encoded: answer))?.holders ?? [] {
             speeds.note(put.bytes.count, to: node, took: loop.now - began, now: loop.now)
         }
@@ -135,13 +137,14 @@ final class HolderStreams {
             var direct: ContentRequest = request
             direct.key = routes?.key ?? 0
             do {
-                return try await stream.send(direct.encoded, attachment: direct.bytes, onArrival: onArrival)
+                return try await stream.exchange(direct.encoded, attachment: direct.attachment, onArrival: onArrival)
+                    .bytes
             } catch {
                 // The holder has asked all nodes for room, so home would only repeat its answer.
                 if error.code == .tooLarge { throw error }
             }
         }
-        return try await home.send(request.encoded, attachment: request.bytes, onArrival: onArrival)
+        return try await home.exchange(request.encoded, attachment: request.attachment, onArrival: onArrival).bytes
     }
 
     /// Asks for the routes and opens their streams. No request waits for that.
