@@ -63,12 +63,12 @@ class Desk:
         self.client = Client(self.programs, self.cleanup.enter_context(workspace()))
         self.client.environment |= {"LANG": "C.UTF-8", "TMPDIR": str(self.directory)}
 
-    def up(self) -> None:
+    def up(self, *flags: str) -> None:
         """Starts the three nodes of `coterie up`, which share the machine's cores as the peers' processes do."""
         self.without_cluster()
         self.cleanup.callback(self.client.attempt, "down")
         with self.ours.counting():
-            self.client.run("up", "--detach")
+            self.client.run("up", "--detach", *flags)
         until("the newest feature level", lambda: (level := self.client.json("status")["featureLevel"])["cluster"] == level["node"])
         self.run("coterie scatter --index 3 --leaf true")
         self.ours.calibrate()

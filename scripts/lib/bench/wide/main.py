@@ -25,6 +25,7 @@ Area = Callable[[Desk], Iterator[Case]]
 #: Each area gets a cluster of its own. The names of its rows begin with one of these words and a dot.
 AREAS: dict[Area, list[str]] = {
     shards.cases: ["tiny", "shards", "records", "merge", "gather"],
+    shards.free_cores: ["free"],
     files.cases: ["files", "out", "inplace", "chain"],
     reruns.cases: ["cache", "dryrun", "workdir"],
     interfaces.cases: ["manifest", "http", "swift", "standing"],

@@ -88,3 +88,11 @@ def cases(desk: Desk) -> Iterator[Case]:
     yield from sharders(desk)
     yield from records(desk)
     yield from gathers(desk)
+
+
+def free_cores(desk: Desk) -> Iterator[Case]:
+    """The shards sleep, so the nodes may claim more cores than the machine has."""
+    if desk.is_small:
+        desk.up("--cores", "6")
+        yield Case("free.six", "six shards of 0.2 s on six cores", "coterie scatter --index 6 --leaf 'sleep 0.2'",
+                   [Peer("one shard", "coterie scatter --index 1 --leaf 'sleep 0.2'", most=1.25)])
