@@ -224,7 +224,8 @@ public enum AccessTable {
         let grantable: [Claim] = missing.map { claim in
             if case .gather(_, let reports) = claim { reports ? .pods : .read } else { claim }
         }
-        let names = grantable.prefix(4).map(\.description).joined(separator: ",")
+        var seen: Set<String> = []
+        let names = grantable.map(\.description).filter { seen.insert($0).inserted }.prefix(4).joined(separator: ",")
         switch authority {
         case .pod(let name):
             return CoterieError(
