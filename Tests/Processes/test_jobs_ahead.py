@@ -122,3 +122,19 @@ def test_a_cluster_of_the_previous_release_hands_out_one_job_at_a_time(new_clust
         client.program = [str(programs / "coterie")]
         done = client.attempt(*WORK, "--until-empty", *COMMAND)
         assert done.stderr.endswith("300 jobs done\n") and "worker:" not in done.stderr
+
+
+def test_a_worker_with_an_idle_place_gives_its_job_back_unharmed(new_cluster):
+    """The request of the idle place must not get the job that the busy one gives back."""
+    with new_cluster(1) as cluster:
+        client = cluster.client()
+        fill(client, ["slow"])
+        for _ in range(5):
+            (cluster.directory / "ran").unlink(missing_ok=True)
+            with client.running("work", *WORK, "--concurrency", "2", "--grace", "300ms", *COMMAND) as worker:
+                until("the job runs", (cluster.directory / "ran").exists)
+                worker.terminate()
+                worker.wait(TIMEOUT)
+            [job] = client.json("queue", "jobs", "t")["jobs"]
+            assert (job["state"], job["attempts"], job["failure"]) == ("ready", 0, None)
+        assert (cluster.directory / "work.log").read_text().count(" 1 given back") == 5

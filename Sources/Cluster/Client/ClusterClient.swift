@@ -168,6 +168,12 @@ public final class ClusterClient {
         return request
     }
 
+    /// Makes a command that waits answer at once, with what it has been granted so far. Returns whether it was still open.
+    package func endWait(of request: PendingRequest) -> Bool {
+        defer { engine.abandon(request) }
+        return request.isOpen
+    }
+
     /// Sends an admin request to the node or to the cluster's membership: a document with a `verb`. Never sent again
     /// once a node may have begun to execute it.
     @discardableResult

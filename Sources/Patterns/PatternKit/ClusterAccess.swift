@@ -10,6 +10,7 @@ import Wire
 /// The leases and queues of a cluster.
 public final class ClusterAccess: LeaseService, QueueService {
     private let client: ClusterClient
+    private var lastWaiting: PendingRequest?
 
     public init(_ client: ClusterClient) { self.client = client }
 
@@ -28,14 +29,17 @@ public final class ClusterAccess: LeaseService, QueueService {
     public func queue(
         _ command: QueueCommand, wait: TimeSpan?, done: @escaping (Result<QueueResult, CoterieError>) -> Void
     ) {
-        client.command(.queue(command), wait: wait) { result in
+        let request: PendingRequest = client.command(.queue(command), wait: wait) { result in
             switch result {
             case .success(.queue(let answer)): done(.success(answer))
             case .success(let other): done(.failure(ClusterAccess.unexpected(other)))
             case .failure(let error): done(.failure(error))
             }
         }
+        if wait != nil { lastWaiting = request }
     }
+
+    public func endWait() -> Bool { lastWaiting.map(client.endWait) ?? false }
 
     public func waitingJobs(in tube: String, done: @escaping (Result<Int, CoterieError>) -> Void) {
         client.query(.queue(tube)) { result in

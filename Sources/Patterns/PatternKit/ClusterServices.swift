@@ -14,6 +14,8 @@ public protocol LeaseService: AnyObject {
 public protocol QueueService: AnyObject {
     /// `wait`: how long a reserve may wait for a job.
     func queue(_ command: QueueCommand, wait: TimeSpan?, done: @escaping (Result<QueueResult, CoterieError>) -> Void)
+    /// Makes the last reserve that may wait answer at once. Returns whether its answer is still to come.
+    func endWait() -> Bool
     /// How many jobs of the tube are ready or delayed.
     func waitingJobs(in tube: String, done: @escaping (Result<Int, CoterieError>) -> Void)
     /// The feature level whose commands the queues take.

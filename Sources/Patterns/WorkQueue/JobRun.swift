@@ -220,7 +220,7 @@ final class JobRun {
         tell(.giveBack(id: job.id, lease: job.lease, delayMilliseconds: UInt64(clamping: delay.milliseconds)), .release)
     }
 
-    /// Returns a job that was reserved ahead and has not started. That is no outcome, so it is neither counted nor logged.
+    /// Returns a job that has not started. That is no outcome, so it is neither counted nor logged.
     func giveBackUnstarted() { tell(.giveBack(id: job.id, lease: job.lease, delayMilliseconds: 0), nil) }
 
     private func fail(_ failure: JobFailure, _ verdict: WorkerOptions.Verdict) {
@@ -265,7 +265,10 @@ final class JobRun {
         switch result {
         case .done: worker.count(verdict)
         case .buried: worker.count(.bury)
-        case .notFound: worker.report("worker: item \(job.id) was cancelled or deleted while its command ran")
+        case .notFound:
+            worker.report(
+                "worker: item \(job.id) was cancelled or deleted while its command ran, or another worker has finished it"
+            )
         case .leaseExpired:
             worker.report("worker: the lease of item \(job.id) had ended before the command did; it may run again")
         default: worker.report("worker: item \(job.id): \(result)")

@@ -35,7 +35,8 @@ public final class Worker: SuppliedContainer, ProgressSource {
     /// Whether the cluster can reserve jobs ahead. If not, it is asked again from `levelDueAt` on.
     private var mayReserveAhead: Bool = false
     private var levelDueAt: MonotonicTime = .zero
-    private var isAskingAhead: Bool = false
+    /// Whether a worker that stops must await the answer to its request for jobs.
+    private var awaitsAnswer: Bool = false
     let outcomes: OutcomeBatch
     private let holder: UInt64
     /// A random text in the environment of all commands, by which the guard (a watchdog process) finds their processes.
@@ -192,7 +193,7 @@ public final class Worker: SuppliedContainer, ProgressSource {
         service.queue(.reserve(tubes: options.tubes, holder: holder, count: count), wait: wait) {
             [weak self] result in
             guard let self else { return }
-            isAsking = false
+            (isAsking, awaitsAnswer) = (false, false)
             reserved(result, asked: asked)
         }
     }
@@ -204,7 +205,13 @@ public final class Worker: SuppliedContainer, ProgressSource {
             backOff.reset()
             for job in jobs {
                 let run: JobRun = newRun(job, asked: asked, isAhead: false)
-                if isStopping || pauseTimer.isActive { run.giveBack() } else { run.start() }
+                if isStopping {
+                    run.giveBackUnstarted()
+                } else if pauseTimer.isActive {
+                    run.giveBack()
+                } else {
+                    run.start()
+                }
             }
             // If the cluster answers at once instead of waiting for items, pause before the next request.
             if jobs.isEmpty, options.stopsWhenEmpty || loop.now - asked < .milliseconds(100) {
@@ -255,13 +262,13 @@ public final class Worker: SuppliedContainer, ProgressSource {
         // Unconfirmed outcomes must not pile up.
         let count: Int = min(ahead.wanted, 2 * JobsAhead.limit - runs.count)
         guard count > 0 else { return false }
-        (isAsking, isAskingAhead) = (true, true)
+        (isAsking, awaitsAnswer) = (true, true)
         let asked: MonotonicTime = loop.now
         // In strict order, each job of a later tube needs a look at the earlier ones.
         let tubes: [String] = options.hasStrictOrder ? Array(options.tubes.prefix(1)) : options.tubes
         service.queue(.reserveAhead(tubes: tubes, holder: holder, count: count), wait: nil) { [weak self] result in
             guard let self else { return }
-            (isAsking, isAskingAhead) = (false, false)
+            (isAsking, awaitsAnswer) = (false, false)
             // After an error the worker goes back to ordinary requests, which report an error that lasts.
             let jobs: [ReservedJob] = if case .success(.reserved(let jobs)) = result { jobs } else { [] }
             ahead.add(jobs, asked: asked, now: loop.now)
@@ -359,6 +366,8 @@ public final class Worker: SuppliedContainer, ProgressSource {
         timer.stop()
         if isStopping { return hasten() }
         isStopping = true
+        // A request that still waited would get the jobs that this worker gives back, and lose them with its end.
+        if service.endWait() { awaitsAnswer = true }
         reserve()
         if isDone { return end() }
         for run in runsInOrder where run.stage == .waiting { run.giveBack() }
@@ -371,14 +380,14 @@ public final class Worker: SuppliedContainer, ProgressSource {
         guard !isEnding else { return }
         for run in runsInOrder { run.hasten() }
         graceTimer.start(after: Worker.lastReportTime) { [weak self] in
-            self?.isAskingAhead = false
+            self?.awaitsAnswer = false
             for run in self?.runsInOrder ?? [] { run.abandon() }
             self?.endIfDone()
         }
     }
 
-    /// Jobs that are being reserved ahead are awaited and given back, because they would count as lost otherwise.
-    private var isDone: Bool { isStopping && runs.isEmpty && !isAskingAhead }
+    /// Jobs that are being reserved are awaited and given back, because they would count as lost otherwise.
+    private var isDone: Bool { isStopping && runs.isEmpty && !awaitsAnswer }
 
     private func endIfDone() { if isDone { end() } }
 

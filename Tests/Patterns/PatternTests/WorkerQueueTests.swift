@@ -41,6 +41,8 @@ struct WorkerQueueTests {
             loop.beforeWaiting { [totals] in done(.success(Int(totals.ready + totals.delayed))) }
         }
 
+        func endWait() -> Bool { false }
+
         func featureLevel(done: @escaping (Result<Int, CoterieError>) -> Void) {
             loop.beforeWaiting { done(.success(FeatureLevel.highest)) }
         }

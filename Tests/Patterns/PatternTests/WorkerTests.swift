@@ -30,6 +30,8 @@ struct WorkerTests {
             loop.beforeWaiting { [count = ready.count] in done(.success(count)) }
         }
 
+        func endWait() -> Bool { false }
+
         func featureLevel(done: @escaping (Result<Int, CoterieError>) -> Void) {
             loop.beforeWaiting { done(.success(FeatureLevel.highest)) }
         }
