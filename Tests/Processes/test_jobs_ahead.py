@@ -4,6 +4,7 @@ import signal
 import sys
 
 import pytest
+import releases
 from cluster import TIMEOUT, until
 
 #: Logs each job and answers it. A job that is a word is obeyed first.
@@ -115,6 +116,8 @@ def test_jobs_that_have_not_started_outlast_their_worker(new_cluster, name):
             assert are_unharmed(client) and ran(cluster) == [*BEFORE, name]
 
 
+@pytest.mark.long
+@pytest.mark.deadline(releases.BUILD_TIMEOUT)
 def test_a_cluster_of_the_previous_release_hands_out_one_job_at_a_time(new_cluster, programs, previous_programs):
     with new_cluster(1, programs=previous_programs) as cluster:
         client = cluster.client()
