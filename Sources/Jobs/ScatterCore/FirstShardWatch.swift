@@ -4,7 +4,7 @@ import Model
 
 struct FirstShardWatch {
     /// About the time that a leaf needs to start.
-    static let patience: TimeSpan = .milliseconds(25)
+    static let slowTime: TimeSpan = .milliseconds(25)
 
     private var awaitsStart: Bool
     /// When the first shard counts as slow; nil before it starts, and once its speed is known.
@@ -13,7 +13,7 @@ struct FirstShardWatch {
     init(isNeeded: Bool) { awaitsStart = isNeeded }
 
     mutating func attemptStarted(now: MonotonicTime) {
-        if exchange(&awaitsStart, with: false) { slowAt = now + FirstShardWatch.patience }
+        if exchange(&awaitsStart, with: false) { slowAt = now + FirstShardWatch.slowTime }
     }
 
     mutating func attemptEnded() { slowAt = nil }

@@ -17,7 +17,7 @@ struct JobsAhead {
     /// The worker holds at most as many jobs as it can finish in this time. A job that takes half of it is slow.
     static let horizon: TimeSpan = .milliseconds(50)
     /// Once a job has waited this long, all are given back.
-    static let patience: TimeSpan = .milliseconds(100)
+    static let holdTime: TimeSpan = .milliseconds(100)
     static let limit: Int = 1_024
     /// Fewer quick jobs in a row say little, and a worker that keeps up with its producers would mostly ask in vain.
     private static let shortestStreak: Int = 3
@@ -35,7 +35,7 @@ struct JobsAhead {
     var isEmpty: Bool { held.isEmpty }
     var count: Int { held.count }
     /// When ``takeAll()`` is due.
-    var deadline: MonotonicTime? { held.first.map { $0.arrived + (wasLastQuick ? JobsAhead.patience : .zero) } }
+    var deadline: MonotonicTime? { held.first.map { $0.arrived + (wasLastQuick ? JobsAhead.holdTime : .zero) } }
 
     /// How many more jobs to reserve now. It is 0 until half of them have started, so that requests are few.
     var wanted: Int {

@@ -32,7 +32,7 @@ import Testing
         var ahead: JobsAhead = after(100, of: .zero)
         ahead.add(jobs(2), asked: .zero, now: .zero)
         ahead.add([], asked: .zero, now: .zero)
-        #expect(ahead.wanted == 0 && ahead.deadline == .zero + JobsAhead.patience)
+        #expect(ahead.wanted == 0 && ahead.deadline == .zero + JobsAhead.holdTime)
         #expect(ahead.takeAll().count == 2 && ahead.deadline == nil)
     }
 
