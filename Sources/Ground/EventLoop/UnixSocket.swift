@@ -12,6 +12,15 @@ public enum UnixSocket {
         }
     }
 
+    /// Listens at a name that is no file, and that ends with the socket. The caller owns the descriptor.
+    public static func listen(abstract name: String) throws(UVError) -> Int32 {
+        try withAddress("\0" + name) { descriptor, address, _ in
+            // All bytes within the address's size belong to such a name.
+            let size: Int = MemoryLayout<sa_family_t>.size + 1 + name.utf8.count
+            return Glibc.bind(descriptor, address, socklen_t(size)) == 0 && Glibc.listen(descriptor, 8) == 0
+        }
+    }
+
     /// Connects without waiting. The caller owns the descriptor. A path at which no process listens any more refuses the
     /// connection.
     public static func connect(to path: String) throws(UVError) -> Int32 {

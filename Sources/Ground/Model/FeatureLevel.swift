@@ -116,4 +116,6 @@ public enum FeatureLevel {
     /// All nodes take a client's writes as holders, and pass shipped files and images on to each other. Roots and
     /// leaves take compressed messages.
     public static let directTransfers: Int = 8
+    /// A client may add values to a running job, and a stream leaf may answer in pieces.
+    public static let jobValues: Int = 8
 }

@@ -25,7 +25,7 @@ final class ContentSession: StoreSession {
     private var results: [Blob] = []
     /// The blobs of the source that the root asked about last.
     private var sourceBlobs: SourceBlobs?
-    private var shipped: (run: Int, blobs: Int, layout: ShippedLayout)?
+    private var shipped: (run: Int, blobs: Int, lastValue: ContentDigest?, layout: ShippedLayout)?
 
     init(
         loop: EventLoop, copies: ContentCopies, cache: ResultCache, authority: Authority,
@@ -182,9 +182,12 @@ final class ContentSession: StoreSession {
 
     private func layout(of job: ScatterJob) -> ShippedLayout {
         let count: Int = job.fileArchives.reduce(0) { $0 + $1.count }
-        if let shipped, shipped.run == job.run, shipped.blobs == count { return shipped.layout }
+        let lastValue: ContentDigest? = job.values.last?.blobs.last?.digest
+        if let shipped, shipped.run == job.run, shipped.blobs == count, shipped.lastValue == lastValue {
+            return shipped.layout
+        }
         let layout: ShippedLayout = ShippedLayout(of: job)
-        shipped = (job.run, count, layout)
+        shipped = (job.run, count, lastValue, layout)
         return layout
     }
 

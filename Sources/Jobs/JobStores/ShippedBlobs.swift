@@ -7,14 +7,14 @@ import Protocol
 import Replicas
 import ScatterJobs
 
-/// How the shipped files of one job lie on the nodes.
+/// How the shipped files and the values of one job lie on the nodes.
 struct ShippedLayout {
     private let digests: Set<ContentDigest>
     private let totalBytes: Int
     private var heldBytes: [NodeID: Int] = [:]
 
     init(of job: ScatterJob) {
-        let blobs: [Blob] = Array(job.fileArchives.joined())
+        let blobs: [Blob] = job.fileArchives.joined() + job.valueBlobs
         digests = Set(blobs.map(\.digest))
         totalBytes = blobs.bytes
         for blob in blobs { for node in blob.holders { heldBytes[node, default: 0] += blob.size } }

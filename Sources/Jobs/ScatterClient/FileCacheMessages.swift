@@ -33,6 +33,8 @@ package struct FileCacheRequest: TaggedRecord, Sendable {
         case lacksRoom
         /// Replaces the mounted overlay with a link to ``FileCacheService/copyDirectory``, which the pod then fills.
         case useCopy
+        /// Fetches the value `name`. The answer is the path at which the pod can read it.
+        case value
 
         package static var absent: Kind { .files }
     }
@@ -42,6 +44,9 @@ package struct FileCacheRequest: TaggedRecord, Sendable {
     package var key: UInt64 = 0
     package var run = 0
     package var bytes = 0
+    package var name: String = ""
+    /// A revision of the job's record that the node must have reached.
+    package var revision: Int = 0
 
     package init(_ kind: Kind) { self.kind = kind }
     package static var absent: FileCacheRequest { FileCacheRequest(.files) }
@@ -51,6 +56,8 @@ package struct FileCacheRequest: TaggedRecord, Sendable {
         field(2, &key)
         field(3, &run)
         field(4, &bytes)
+        field(5, &name)
+        field(6, &revision)
     }
 }
 

@@ -87,6 +87,13 @@ final class NodeFiles {
         return try await store.send(request.encoded, attachment: attachment)
     }
 
+    /// Asks once for a value of the job, as of this revision of its record or a later one.
+    func path(ofValue name: String, since revision: Int) async throws(CoterieError) -> String {
+        var request: FileCacheRequest = FileCacheRequest(.value)
+        (request.key, request.run, request.name, request.revision) = (job.key, job.run, name, revision)
+        return String(decoding: try await store.send(request.encoded), as: UTF8.self)
+    }
+
     /// Whether the temporary directory is already chosen by the user's pod template or by `--here`, so that `TMPDIR`
     /// must not be overridden.
     static var isTemporaryDirectoryGiven: Bool {

@@ -6,7 +6,12 @@ struct StreamAnswers {
     struct Answer {
         var id: UInt64
         var bytes: [UInt8]
+        /// Whether more of this request's answer follows.
+        var isPiece: Bool = false
     }
+
+    /// The bit in a frame's length that makes the frame a piece. No text begins with it and a length within the limit.
+    private static let pieceBit: Int = 1 << 31
 
     private struct Request {
         var id: UInt64
@@ -23,6 +28,7 @@ struct StreamAnswers {
     private var partialLines = 0
     private var frameLength = 0
     private var lengthBytes = 0
+    var takesPieces: Bool = false
 
     init(framing: StreamProcess.Framing, sizeLimit: Int) {
         self.framing = framing
@@ -49,15 +55,18 @@ struct StreamAnswers {
     mutating func take(_ bytes: UnsafeRawBufferPointer, inputConsumed: UInt64) throws(CoterieError) -> [Answer] {
         var complete: [Answer] = []
         var offset = 0
-        while complete.count < pending.count {
-            let request: Request = pending[complete.count]
+        var answered: Int = 0
+        while answered < pending.count {
+            let request: Request = pending[answered]
             if request.lines > 0 {
                 guard offset < bytes.count, request.start < inputConsumed else { break }
                 let isWhole: Bool =
                     framing == .lines ? try readLines(request.lines, bytes, &offset) : try readFrame(bytes, &offset)
                 guard isWhole else { break }
             }
-            complete.append(Answer(id: request.id, bytes: partial))
+            let isPiece: Bool = frameLength >= StreamAnswers.pieceBit
+            complete.append(Answer(id: request.id, bytes: partial, isPiece: isPiece))
+            if !isPiece { answered += 1 }
             partial = []
             partialLines = 0
             frameLength = 0
@@ -70,7 +79,7 @@ struct StreamAnswers {
                 hint: "it must write exactly one \(unit) for each \(unit) that it reads; "
                     + "print messages to standard error" + (framing == .lines ? ", or use tagged lines" : ""))
         }
-        for _ in complete { pending.popFirst() }
+        for _ in 0..<answered { pending.popFirst() }
         return complete
     }
 
@@ -92,17 +101,19 @@ struct StreamAnswers {
             lengthBytes += 1
             offset += 1
         }
-        guard frameLength <= sizeLimit else {
+        let length: Int = takesPieces ? frameLength & ~StreamAnswers.pieceBit : frameLength
+        guard length <= sizeLimit else {
             let prefix: String = withUnsafeBytes(of: UInt32(frameLength).bigEndian) { StreamAnswers.excerpt($0[...]) }
             throw CoterieError(
                 .tooLarge,
                 "the command announced a frame of \(frameLength) bytes, \(prefix), and the limit is \(sizeLimit)",
                 hint: "start each answer with its length as 4 big-endian bytes; print messages to standard error")
         }
-        let end: Int = min(bytes.count, offset + frameLength - partial.count)
+        let end: Int = min(bytes.count, offset + length - partial.count)
+        partial.reserveCapacity(length)
         partial += UnsafeRawBufferPointer(rebasing: bytes[offset..<end])
         offset = end
-        return partial.count == frameLength
+        return partial.count == length
     }
 
     /// Skips up to `limit` newlines. `end` is the offset after the last of them, or the end of the bytes if there are

@@ -37,6 +37,9 @@ package final class StreamProcess {
     /// Receives a request's id and its answer. An answer in lines includes its newlines; a frame comes without its
     /// length prefix.
     package var onAnswer: ((UInt64, [UInt8]) -> Void)?
+    /// If set, an answer in frames may begin with pieces, whose lengths have the highest bit set. This receives those, and
+    /// ``onAnswer`` only the last frame.
+    package var onPiece: (([UInt8]) -> Void)? { didSet { answers.takesPieces = onPiece != nil } }
     /// Called when output was read, before its answers are delivered. If the callback kills the child, they are not
     /// delivered.
     package var onOutput: (() -> Void)?
@@ -271,7 +274,12 @@ package final class StreamProcess {
 
     private func deliver(_ complete: [StreamAnswers.Answer]) {
         for answer in complete {
-            if isKilled { undelivered.append(answer.id) } else { onAnswer?(answer.id, answer.bytes) }
+            switch (isKilled, answer.isPiece) {
+            case (false, false): onAnswer?(answer.id, answer.bytes)
+            case (false, true): onPiece?(answer.bytes)
+            case (true, false): undelivered.append(answer.id)
+            case (true, true): break
+            }
         }
     }
 
@@ -312,6 +320,7 @@ package final class StreamProcess {
         isInputClosed = true
         let report: ((Exit) -> Void)? = onExit
         onAnswer = nil
+        onPiece = nil
         onStandardError = nil
         onStall = nil
         onDrain = nil

@@ -102,6 +102,8 @@ extension ScatterJob {
 
     private mutating func take(_ feed: ScatterJobCommand.Feed, now: UInt64) -> SchedulingResult {
         if feed.notes != .absent { return take(feed.notes) }
+        if feed.value != .absent { return take(feed.value, at: feed.position, now: now) }
+        if !feed.droppedValues.isEmpty { return drop(values: feed.droppedValues) }
         if !feed.held.isEmpty { return take(held: feed, now: now) }
         if !feed.filesDigest.isEmpty { return take(archive: feed, now: now) }
         guard feed.epoch > 0 else {

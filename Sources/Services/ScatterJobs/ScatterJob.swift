@@ -43,6 +43,8 @@ public struct ScatterJob: TaggedRecord, Sendable {
     /// A second archive, for files that many jobs have in common, and its SHA-256. A retry keeps it.
     public internal(set) var baseFiles: [Blob] = []
     public internal(set) var baseDigest = ""
+    /// A follower's copy has none.
+    public internal(set) var values: [JobValue] = []
     public internal(set) var isOpen = false
     public internal(set) var input: [InputSegment] = []
     public internal(set) var inputEnded = false
@@ -153,6 +155,7 @@ public struct ScatterJob: TaggedRecord, Sendable {
         field(152, &steering)
         field(200, &cacheNotices)
         field(170, &plainPeers)
+        field(210, &values)
     }
 
     public var state: GatherState { end.state }
@@ -171,10 +174,13 @@ public struct ScatterJob: TaggedRecord, Sendable {
     /// The archives of the shipped files. If several archives contain the same path, the last one wins.
     public var fileArchives: [[Blob]] { [baseFiles, chain.archive, files].filter { !$0.isEmpty } }
 
+    public var valueBlobs: [Blob] { values.flatMap(\.blobs) }
+
     /// Every blob that the record names, released ones included.
     public var blobs: [Blob] {
         files + baseFiles + header + input.map(\.blob) + results.flatMap(\.blobs) + (end.merged?.blobs ?? [])
             + cacheKeys.map(\.blob) + referred + chain.archive + borrowed + rows + inheritedHeader + checkpoints.blobs
+            + valueBlobs
     }
 
     mutating func changeBlobs(_ change: (inout Blob) -> Void) {
@@ -189,6 +195,7 @@ public struct ScatterJob: TaggedRecord, Sendable {
         for i in borrowed.indices { change(&borrowed[i]) }
         for i in rows.indices { change(&rows[i]) }
         for i in inheritedHeader.indices { change(&inheritedHeader[i]) }
+        for i in values.indices { for j in values[i].blobs.indices { change(&values[i].blobs[j]) } }
         checkpoints.changeBlobs(change)
         if var merged = end.merged {
             for j in merged.blobs.indices { change(&merged.blobs[j]) }
@@ -267,6 +274,7 @@ public struct ScatterJobUpdate: TaggedRecord, Sendable {
         job.referred = []
         job.superseded = ShardSet()
         job.borrowed = []
+        job.values = []
         job.retention = .absent
         job.image = .absent
         if !withRows { job.rows = [] }

@@ -51,7 +51,8 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
     }
 
     public struct Feed: TaggedRecord, Sendable {
-        /// The number of input segments that the job must already have. This makes the command idempotent.
+        /// The number of input segments that the job must already have, or of bytes of `value`. This makes the command
+        /// idempotent.
         public var position = 0
         public var segments: [InputSegment] = []
         /// Whether this feed starts the job's input. The first such feed sets the job's `files` and `header`.
@@ -82,6 +83,9 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         /// Before the first segment: cached results, and the blobs of earlier jobs to which they refer.
         public var held: [ResultBatch] = []
         public var referred: [Blob] = []
+        /// If either is set, the command only adds this part of a value, or removes the values with these names.
+        public var value: JobValue = .absent
+        public var droppedValues: [String] = []
 
         public init() {}
         public static var absent: Feed { Feed() }
@@ -105,6 +109,8 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
             field(140, &inheritedHeader)
             field(141, &held)
             field(142, &referred)
+            field(210, &value)
+            field(211, &droppedValues)
         }
     }
 
@@ -222,6 +228,7 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         case .checkpoint(let report) where report.file?.fingerprint ?? 0 != 0: FeatureLevel.checkpointProgress
         case .identifyDirectory: FeatureLevel.strictByDefault
         case .feed(let feed) where !feed.held.isEmpty || !feed.referred.isEmpty: FeatureLevel.heldResults
+        case .feed(let feed) where feed.value != .absent || !feed.droppedValues.isEmpty: FeatureLevel.jobValues
         default: 0
         }
     }

@@ -85,7 +85,8 @@ extension ScatterJob {
     fileprivate func spentBlobs(for request: ScatterJobCommand.Reclaim, level: Int) -> [Blob] {
         if isCollected { return blobs.filter { !$0.isReleased } }
         if level >= FeatureLevel.retryProtection, isAbandoned {
-            return (fileArchives.joined() + input.map(\.blob)).filter { !$0.isReleased } + acknowledgedResults
+            let given: [Blob] = fileArchives.joined() + input.map(\.blob) + valueBlobs
+            return given.filter { !$0.isReleased } + acknowledgedResults
         }
         // `request.streams` allows releasing results that a retry would need, but only while the job runs. Once the job
         // has ended, its client may have been told that the results are kept.

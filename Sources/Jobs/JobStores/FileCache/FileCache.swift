@@ -36,6 +36,8 @@ package final class FileCache: ReplicaStore {
     package static var streams: StoreProtocol { FileCacheService.streams }
     /// After a mount has failed, pods make their own copies for this long.
     private static let mountRetryInterval = TimeSpan.seconds(600)
+    /// How long a value's holders may be away. Its client can send it again, so they are not awaited for good.
+    private static let valueTimeout: TimeSpan = .seconds(20)
 
     package let loop: EventLoop
     let disk: FileCacheDisk
@@ -90,9 +92,10 @@ package final class FileCache: ReplicaStore {
     private func remove(_ names: [String]) { for name in names where disk.isComplete(name) { disk.remove(name) } }
 
     func keys(of job: ScatterJob) throws(CoterieError) -> FileCacheKeys {
-        if let known = keysOfJobs[job.key], known.run == job.run { return known.keys }
-        let keys = try FileCacheKeys(job)
+        var keys: FileCacheKeys =
+            if let known = keysOfJobs[job.key], known.run == job.run { known.keys } else { try FileCacheKeys(job) }
         if job.isOpen, !job.awaitsSourceFiles { keysOfJobs[job.key] = (job.run, keys) }
+        keys.values = job.wholeValues.map { FileCacheKeys.key(of: $0, in: job) }
         return keys
     }
 
@@ -166,17 +169,7 @@ package final class FileCache: ReplicaStore {
             let earlier: String? = blobs.holdReferences ? nil : plan().predecessor(of: blobs, owner: job.owner)
             let revised: String? = earlier.flatMap { names.contains($0) ? nil : disk.begin(name, from: $0) }
             var layer: String = if let revised { revised } else { try disk.begin(name, bytes: blobs.archiveBytes) }
-            let handle = JobHandle(
-                loop: loop, id: job.id, backend: ClusterBackend(loop: loop, client: client, id: job.id), timeout: nil)
-            let end = LoopFuture<Void>(on: loop) { [self] () throws(CoterieError) in
-                defer {
-                    handle.close()
-                    fetches[name] = nil
-                    if !disk.isComplete(name) { disk.remove(name) }
-                    loop.blocking(trimHeap) { _ in }
-                    changed.signal()
-                }
-                await disk.awaitRemovals()
+            fetch(name, of: job) { [self] handle throws(CoterieError) in
                 if revised != nil {
                     if let listing = await disk.listing(of: name),
                         (try? await unpack(blobs, of: handle, as: name, into: layer, over: listing)) != nil
@@ -189,9 +182,44 @@ package final class FileCache: ReplicaStore {
                 }
                 try await unpack(blobs, of: handle, as: name, into: layer, over: nil)
             }
-            fetches[name] = (handle, end)
         }
         return (verdict, names.compactMap { fetches[$0]?.end })
+    }
+
+    /// Like ``fetchFiles(of:)``, for the entry `name` of one value.
+    func fetch(_ value: JobValue, as name: String, of job: ScatterJob) throws(CoterieError)
+        -> (FileCachePlan.Verdict, LoopFuture<Void>?)
+    {
+        let verdict: FileCachePlan.Verdict = try makeRoom(for: disk.entries[name] == nil ? value.size : 0, of: job)
+        if verdict == .fits, disk.entries[name] == nil {
+            let layer: String = try disk.begin(name, bytes: value.size)
+            fetch(name, of: job) { [self] handle throws(CoterieError) in
+                handle.dataTimeout = FileCache.valueTimeout
+                try await handle.fetch(value, into: layer + "/" + value.name)
+                try await disk.complete(name)
+            }
+        }
+        return (verdict, fetches[name]?.end)
+    }
+
+    /// Fills an entry that has been begun, and removes it if that fails.
+    private func fetch(
+        _ name: String, of job: ScatterJob, _ fill: @escaping (JobHandle) async throws(CoterieError) -> Void
+    ) {
+        let handle: JobHandle = JobHandle(
+            loop: loop, id: job.id, backend: ClusterBackend(loop: loop, client: client, id: job.id), timeout: nil)
+        let end: LoopFuture<Void> = LoopFuture<Void>(on: loop) { [self] () throws(CoterieError) in
+            defer {
+                handle.close()
+                fetches[name] = nil
+                if !disk.isComplete(name) { disk.remove(name) }
+                loop.blocking(trimHeap) { _ in }
+                changed.signal()
+            }
+            await disk.awaitRemovals()
+            try await fill(handle)
+        }
+        fetches[name] = (handle, end)
     }
 
     private func unpack(

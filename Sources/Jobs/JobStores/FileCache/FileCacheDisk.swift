@@ -36,6 +36,8 @@ final class FileCacheDisk {
         var lastUsed: MonotonicTime
         /// The directory in which the entry is being written; nil once the entry is complete.
         var draft: String?
+        /// The names that the entry's file has in pods. They would keep it on the disk.
+        var links: Set<String> = []
     }
 
     private static let listingBytes: Int = 256 << 20
@@ -77,6 +79,10 @@ final class FileCacheDisk {
     func use(_ name: String) -> String {
         entries[name]?.lastUsed = loop.now
         return "\(directory)/\(name)/tree"
+    }
+
+    func note(link: String, to name: String) {
+        if entries[name]?.links.insert(link) == nil { unlink(link) }
     }
 
     /// Reserves room for a new entry, and returns the directory for its layer.
@@ -140,6 +146,7 @@ final class FileCacheDisk {
     func remove(_ name: String) {
         guard let entry = entries.removeValue(forKey: name) else { return }
         if let draft = entry.draft { return discard(draft, bytes: 0) }
+        for link in entry.links { unlink(link) }
         // Rename the directory first, because its name may be needed again before the files are deleted.
         let old: String = "\(directory)/\(name)"
         let new: String = temporaryPath()

@@ -12,6 +12,8 @@ struct FileCacheKeys: Equatable, Sendable {
     /// The key of the job's cached setup, computed from the job's record; nil without one. The name of a cache entry
     /// adds a hash of the pod, which only the node knows: see ``setupEntry(in:)``.
     let setup: String?
+    /// The keys of the job's values, which change while it runs.
+    var values: [String] = []
 
     init(_ job: ScatterJob) throws(CoterieError) {
         archives = try job.fileArchives.map { blobs throws(CoterieError) in
@@ -33,7 +35,9 @@ struct FileCacheKeys: Equatable, Sendable {
         setup = try FileCacheKeys.hash(["setup", job.owner, files, command, shell, limits] + variables)
     }
 
-    var all: [String] { archives + (setup.map { [$0] } ?? []) }
+    var all: [String] { archives + (setup.map { [$0] } ?? []) + values }
+
+    static func key(of value: JobValue, in job: ScatterJob) -> String { "value-\(job.key)-\(value.name)" }
 
     /// - Parameter pod: the leaf's pod after the node has filled in the digests of its images and the values of its
     ///   Secrets.

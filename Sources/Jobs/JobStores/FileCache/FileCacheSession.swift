@@ -70,7 +70,7 @@ package final class FileCacheSession: StoreSession {
             throw CoterieError(
                 cache.view.isCurrent ? .notFound : .unavailable, "this run of gather \(caller.job) is over")
         }
-        guard job.run == request.run, job.isOpen, !job.awaitsSourceFiles else {
+        guard job.run == request.run, job.revision >= request.revision, job.isOpen, !job.awaitsSourceFiles else {
             throw CoterieError(.unavailable, "this node does not know the job's files yet")
         }
         switch request.kind {
@@ -81,6 +81,7 @@ package final class FileCacheSession: StoreSession {
         case .withholdResult:
             if let claim { cache.endClaim(claim.entry, withholdingFrom: job.key) }
             claim = nil
+        case .value: return Array(try await path(ofValue: request.name, of: job).utf8)
         case .useCopy: try await useCopy(of: job)
         case .lacksRoom: try require(.mustWait("its disk has no room for another leaf's copies of the files"))
         }
@@ -172,6 +173,30 @@ package final class FileCacheSession: StoreSession {
                 throw error
             }
         }
+    }
+
+    // MARK: - Values
+
+    private func path(ofValue wanted: String, of job: ScatterJob) async throws(CoterieError) -> String {
+        guard let value = job.wholeValues.first(where: { $0.name == wanted }) else {
+            throw CoterieError(.notFound, "gather \(job.id) has no value \(wanted)")
+        }
+        let name: String = FileCacheKeys.key(of: value, in: job)
+        let deadline: MonotonicTime = cache.loop.now + FileCacheSession.timeout
+        switch try cache.fetch(value, as: name, of: job) {
+        case (.mustWait(let why), _), (.doesNotFit(let why), _): throw CoterieError(.tooLarge, why)
+        case (.fits, nil): break
+        case (.fits, let fetch?):
+            while !fetch.isReady { try await pause(until: deadline) }
+            // The leaf would repeat a transient error for ever.
+            do { try await fetch.value() } catch { throw CoterieError(.failed, error.message, hint: error.hint) }
+        }
+        let file: String = cache.disk.use(name) + "/" + value.name
+        let shared: (host: String, inside: String) = try await cache.loop.blocking { [site = caller.site] in
+            Result { () throws(CoterieError) in try site.share(file, as: value.name) }
+        }.get()
+        cache.disk.note(link: shared.host, to: name)
+        return shared.inside
     }
 
     // MARK: - Cached setups

@@ -22,6 +22,7 @@ public final class GatherLeaf: SuppliedContainer, ProgressSource {
     private var workspace: Workspace?
     private var runner: (any ShardRunner)?
     private var hostFiles: HostFileWatch?
+    private var values: ValueServer?
     /// The lists of the host's files that were sent on the present connection.
     private var sentLists: Set<ContentDigest> = []
     private var slot: SlotHolder?
@@ -242,7 +243,9 @@ public final class GatherLeaf: SuppliedContainer, ProgressSource {
         hostFiles = nil
         slot?.close()
         slot = nil
+        values.take()?.close()
         prepare { [self] handle throws(CoterieError) in
+            if job.takesValues { values = try ValueServer(for: job, handle: handle) }
             if HostFileWatch.isNeeded(for: job) { hostFiles = await watchHostFiles(of: job) }
             let preparation = WorkspacePreparation(
                 job: job, handle: handle, options: options, report: report, hostFiles: hostFiles)
@@ -274,6 +277,7 @@ public final class GatherLeaf: SuppliedContainer, ProgressSource {
         var job: ScatterJob = job
         job.spec.environment.merge(workspace.variables) { own, _ in own }
         for (name, value) in workspace.exported { job.spec.environment[name] = value }
+        if let values { job.spec.environment[ValueServer.variable] = values.name }
         if job.spec.streamLeaf { await loop.blocking { workspace.watchAll() } }
         guard !machine.isStopped else { return }
         self.workspace = workspace
@@ -463,6 +467,7 @@ public final class GatherLeaf: SuppliedContainer, ProgressSource {
             report("leaf: stopped its shard, because the cluster has been out of reach for the grace period")
         }
         slot?.close()
+        values.take()?.close()
         alarm.close()
         beat.close()
         channel?.close()

@@ -13,6 +13,8 @@ final class StreamRunner: ShardRunner {
     /// program at once, so that the rest can still be given to other leaves: see ``LeafBacklog``.
     static let horizon = TimeSpan.milliseconds(400)
     static let requestLimit: Int = Limit.streamShardBytes.maximum
+    /// With this exit code, a program that answers in frames fails the oldest shard that it has not answered.
+    private static let refusalCode: Int32 = 65
 
     var onEnd: ((ShardTask, ShardTask.Result) -> Void)?
     var onConfirm: ((ShardTask) -> Void)? {
@@ -48,6 +50,9 @@ final class StreamRunner: ShardRunner {
     /// the right task.
     private var suspects = FIFO<ShardTask>()
     private var isProbing = false
+    /// The pieces of the next answer so far, or why they could not be kept.
+    private var pieces: ResultBuffer?
+    private var lostPieces: AttemptOutcome?
     private var standardError = OutputTail(limit: AttemptFacts.errorLimit)
     private var lastAnswer: MonotonicTime
     /// A moving average of the time for one shard, in nanoseconds.
@@ -154,6 +159,7 @@ final class StreamRunner: ShardRunner {
         kills?.start(command: process.processID)
         process.onOutput = { [weak self] in self?.checkKills() }
         process.onAnswer = { [weak self] _, bytes in self?.inTurn { $0.answered(bytes) } }
+        process.onPiece = { [weak self] bytes in self?.inTurn { $0.keep(bytes) } }
         process.onStandardError = { [weak self] bytes in bytes.withUnsafeBytes { self?.standardError.append($0) } }
         process.onStall = { [weak self] in self?.giveUp($0) }
         process.onStuck = onStuck
@@ -206,17 +212,35 @@ final class StreamRunner: ShardRunner {
         }
     }
 
+    private func keep(_ piece: [UInt8]) {
+        guard lostPieces == nil else { return }
+        let buffer: ResultBuffer = pieces ?? ResultBuffer(directory: options.scratch)
+        pieces = nil
+        guard Int(buffer.count) + piece.count <= ResultWriter.resultLimit else {
+            return lostPieces = .impossible("the result is larger than \(ResultWriter.resultLimit >> 30) GiB")
+        }
+        do { try buffer.append(piece) } catch { return lostPieces = .notStored(error.message) }
+        pieces = buffer
+    }
+
     private func answered(_ bytes: [UInt8]) {
+        if pieces != nil { keep(bytes) }
+        let output: ResultBuffer = pieces.take() ?? ResultBuffer(bytes, directory: options.scratch)
+        let failure: AttemptOutcome? = lostPieces.take()
         guard let task = sent.popFirst() else { return }
+        if let failure {
+            awaitAnswer()
+            return end(task, ShardTask.Result(failure))
+        }
         let took = loop.now - lastAnswer
         pace += (Double(took.nanoseconds) - pace) / Double(max(2, min(window, 32)))
         window = max(
             1, min(Int(Double(StreamRunner.horizon.nanoseconds) / max(pace, 1)), window + 1, windowLimit)
         )
         var result = ShardTask.Result(.exited(0))
-        result.output = ResultBuffer(bytes, directory: options.scratch)
+        result.output = output
         (result.facts.outputBytes, result.facts.milliseconds, result.facts.exitCode) = (
-            bytes.count, Int(took.milliseconds), 0
+            Int(output.count), Int(took.milliseconds), 0
         )
         // The timing of a quick shard would take more room than its result.
         if took >= .seconds(1) {
@@ -246,7 +270,7 @@ final class StreamRunner: ShardRunner {
 
     private func exited(_ exit: StreamProcess.Exit) {
         if process?.isStuck == true, !sent.isEmpty { workspace.isAbandoned = true }
-        (process, hasExited) = (nil, false)
+        (process, hasExited, pieces, lostPieces) = (nil, false, nil, nil)
         window = 1
         timer.stop()
         kills?.close()
@@ -269,8 +293,9 @@ final class StreamRunner: ShardRunner {
         held.ended(hasAnsweredAll: sent.isEmpty)
         var unanswered = sent.takeAll()
         // With repeats, the cause may be the shard before the unanswered one.
+        let isRefusal: Bool = spec.streamFrames && exit.status == .exited(StreamRunner.refusalCode)
         let isCauseKnown: Bool =
-            hasTimedOut || isStuck ? !unanswered.isEmpty : unanswered.count == 1 && !held.hasRepeats
+            hasTimedOut || isStuck || isRefusal ? !unanswered.isEmpty : unanswered.count == 1 && !held.hasRepeats
         let culprit: ShardTask? = isCauseKnown ? unanswered.removeFirst() : nil
         for task in unanswered { suspects.append(task) }
         var outcome: AttemptOutcome =

@@ -76,6 +76,7 @@ final class Call {
         try APISchema.object(operation.parameters).check(parameters, at: "")
         guard
             try contentEncoding() == nil || ["/input", "/shards", "/direct"].contains(where: operation.path.hasSuffix)
+                || operation.method == "PUT" && operation.path.hasSuffix("/values/{name}")
                 || parameters["pieces"] != nil
         else {
             throw CoterieError(
