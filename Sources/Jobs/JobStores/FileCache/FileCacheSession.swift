@@ -189,7 +189,9 @@ package final class FileCacheSession: StoreSession {
         case (.fits, let fetch?):
             while !fetch.isReady { try await pause(until: deadline) }
             // The leaf would repeat a transient error for ever.
-            do { try await fetch.value() } catch { throw CoterieError(.failed, error.message, hint: error.hint) }
+            do { try await fetch.value() } catch {
+                throw CoterieError(error.isLackOfSpace ? .tooLarge : .failed, error.message, hint: error.hint)
+            }
         }
         let file: String = cache.disk.use(name) + "/" + value.name
         let shared: (host: String, inside: String) = try await cache.loop.blocking { [site = caller.site] in

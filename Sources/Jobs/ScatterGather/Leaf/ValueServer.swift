@@ -1,5 +1,5 @@
 // Tells a stream leaf's program where the values of its job are, and has the node fetch them first. The program connects
-// to an abstract Unix socket, and sends a value's name and a newline. The answer is the file's path, or an error message.
+// to an abstract Unix socket, and sends a value's name and a newline. The answer is the file's path, or an error's code and text.
 import EventLoop
 import Glibc
 import Model
@@ -37,7 +37,9 @@ final class ValueServer {
             let name: String = String(decoding: request.prefix { $0 != 10 }.prefix(64), as: UTF8.self)
             handle.loop.spawn { [self] in
                 let answer: String
-                do throws(CoterieError) { answer = try await path(of: name) } catch { answer = "error: \(error)" }
+                do throws(CoterieError) { answer = try await path(of: name) } catch {
+                    answer = "\(error.code.rawValue): \(error)"
+                }
                 stream.write(Array(answer.utf8))
                 stream.shutdown()
             }
