@@ -18,7 +18,7 @@ from typing import Any
 
 import cloudpickle
 
-from . import _arrays
+from . import _annotations, _arrays, _lazy_imports
 from ._attributes import reduce_marker
 
 #: The client's classes that are pickled by value, by their tokens. In a worker, its copies of them.
@@ -136,7 +136,30 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             return _make_dispatcher, (obj.__wrapped__, dict(obj.registry))
         if kind is functools.cached_property:  # It has a lock before Python 3.12.
             return kind, (obj.func,), {"attrname": obj.attrname}
-        return reduce_for_any_system(obj) or reduce_marker(obj) or super().reducer_override(obj)
+        if kind is _lazy_imports.LAZY:
+            return _lazy_imports.reduce(obj)
+        if kind.__module__ in ("typing", "annotationlib") and kind in _annotations.KINDS and (reduced := self._typing.reduce(obj)):
+            return reduced
+        return reduce_for_any_system(obj) or reduce_marker(obj) or self._reduce_with_cloudpickle(obj)
+
+    @functools.cached_property
+    def _typing(self) -> _annotations.Reducer:
+        return _annotations.Reducer()
+
+    def _reduce_with_cloudpickle(self, obj: Any) -> Any:
+        if not _annotations.ARE_DEFERRED:
+            return super().reducer_override(obj)
+        if type(obj) is FunctionType and (not is_importable(obj) or cloudpickle.list_registry_pickle_by_value()):
+            if _lazy_imports.LAZY:
+                _lazy_imports.resolve(obj)
+            obj = _annotations.readable(obj)
+        reduced = super().reducer_override(obj)
+        if issubclass(type(obj), type) and reduced is not NotImplemented and len(reduced) == 6:
+            # cloudpickle leaves out the annotations of a class unless they have been read.
+            reduced[2][0].pop("__annotations_cache__", None)
+            if annotations := _annotations.of(obj):
+                reduced[2][0]["__annotations__"] = annotations
+        return reduced
 
 
 class ResultPickler(Pickler):

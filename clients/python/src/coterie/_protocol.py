@@ -131,6 +131,7 @@ class Start(NamedTuple):
     changes: Sequence[Change] = ()
     #: The inodes of `out` and `folders`, by which a worker tells a shared folder from another at the same path.
     inodes: dict[str, int] = {}
+    decimal_contexts: dict[str, dict[str, Any]] = {}
 
 
 class Setting(NamedTuple):

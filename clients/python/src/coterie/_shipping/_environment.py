@@ -164,6 +164,7 @@ class Environment:
             self._start = self._start._replace(inodes={folder: os.stat(folder).st_ino for folder in folders})
         if not self._script:
             self._start = self._start._replace(warning_filters=_inherited.warning_filters(), numpy_errors=_inherited.numpy_errors())
+            self._start = self._start._replace(decimal_contexts=_inherited.decimal_contexts())
         self._initializer = self._pickled_initializer = None
         self._has_begun = True
 

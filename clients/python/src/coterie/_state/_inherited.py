@@ -1,4 +1,4 @@
-"""Passes on the warning filters and NumPy's handling of errors, which a forked process would inherit."""
+"""Passes on the warning filters, NumPy's handling of errors and the `decimal` contexts, which a forked process would inherit."""
 
 from __future__ import annotations
 
@@ -7,10 +7,19 @@ import importlib
 import itertools
 import sys
 import warnings
-from collections.abc import Container, Sequence
+from collections.abc import Container, Iterator, Sequence
 from typing import Any
 
 _NUMPY_DEFAULTS = {"divide": "warn", "over": "warn", "under": "ignore", "invalid": "warn"}
+_DECIMAL_DEFAULTS = {
+    "prec": 28,
+    "rounding": "ROUND_HALF_EVEN",
+    "Emin": -999999,
+    "Emax": 999999,
+    "capitals": 1,
+    "clamp": 0,
+    "traps": ["DivisionByZero", "InvalidOperation", "Overflow"],
+}
 
 
 def warning_filters() -> list[tuple[Any, ...]]:
@@ -26,6 +35,37 @@ def warning_filters() -> list[tuple[Any, ...]]:
 def filter_warnings(filters: Sequence[tuple[Any, ...]]) -> None:
     for each in reversed(filters):
         warnings.filterwarnings(*each)
+
+
+def decimal_contexts() -> dict[str, dict[str, Any]]:
+    """The settings of this thread's context and of the one that new threads copy. Empty if the program has changed neither."""
+    if (decimal := sys.modules.get("decimal")) is None:
+        return {}
+    contexts = {"current": decimal.getcontext(), "default": decimal.DefaultContext}
+    found = {
+        name: {field: getattr(context, field) for field in _DECIMAL_DEFAULTS if field != "traps"}
+        | {"traps": sorted(signal.__name__ for signal, is_trapped in context.traps.items() if is_trapped)}
+        for name, context in contexts.items()
+    }
+    return found if any(settings != _DECIMAL_DEFAULTS for settings in found.values()) else {}
+
+
+def set_decimal_contexts(contexts: dict[str, dict[str, Any]]) -> None:
+    if contexts:
+        import decimal
+
+        for name, context in (("current", decimal.getcontext()), ("default", decimal.DefaultContext)):
+            for field, value in contexts[name].items():
+                setattr(context, field, {each: each.__name__ in value for each in context.traps} if field == "traps" else value)
+
+
+@contextlib.contextmanager
+def keeping_decimal_context() -> Iterator[None]:
+    """For the imports that a worker repeats. What they do to the context has preceded the client's own changes."""
+    import decimal
+
+    with decimal.localcontext():
+        yield
 
 
 def numpy_errors() -> dict[str, str]:

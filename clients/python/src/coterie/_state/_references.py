@@ -42,7 +42,7 @@ def _scan(code: CodeType) -> tuple[_Names, _Names]:
     """The top-level modules that the code imports, and the strings that it may look up in the environment."""
     modules, constants = set(), []
     for step in dis.get_instructions(code):
-        if step.opname in ("LOAD_CONST", "LOAD_SMALL_INT"):
+        if step.opname in ("LOAD_CONST", "LOAD_SMALL_INT", "LOAD_COMMON_CONSTANT"):
             constants.append(step.argval)
         elif step.opname == "IMPORT_NAME" and constants[-2:-1] == [0]:  # The level of an absolute import.
             modules.add(step.argval.partition(".")[0])

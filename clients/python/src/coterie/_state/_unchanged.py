@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import operator
 import sys
 from types import BuiltinFunctionType, CodeType, FunctionType, GenericAlias, ModuleType, UnionType
@@ -10,16 +9,12 @@ from typing import Any
 
 import cloudpickle
 
+from .. import _annotations
+from .._lazy_imports import names_in
 from .._pickling import is_importable
 
 _CONSTANTS = (type(None), bool, float, str, bytes, int, complex)
 _MOST_PARTS = 1000
-
-
-@functools.lru_cache(maxsize=4096)
-def _names(code: CodeType) -> tuple[str, ...]:
-    """All names that the code uses, which include its globals."""
-    return (*code.co_names, *(name for inner in code.co_consts if isinstance(inner, CodeType) for name in _names(inner)))
 
 
 def _inner(value: Any) -> list[object] | None:
@@ -40,7 +35,8 @@ def _inner(value: Any) -> list[object] | None:
     code, names = value.__code__, value.__globals__
     parts = [code, value.__name__, value.__qualname__, value.__module__, value.__doc__, value.__defaults__]
     parts.append(names.get(value.__qualname__) is value)
-    for mapping in (value.__kwdefaults__ or {}, value.__annotations__, {name: names[name] for name in _names(code) if name in names}):
+    used = {name: names[name] for name in names_in(code) if name in names}
+    for mapping in (value.__kwdefaults__ or {}, _annotations.of(value), used):
         parts += [*mapping, *mapping.values(), None]
     return parts
 

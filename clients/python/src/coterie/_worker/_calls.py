@@ -147,6 +147,7 @@ class CallRunner:
         self._reported: set[str] = set()
         self._failure: bytes | None = None
         self._numpy_errors = dict(start.numpy_errors)
+        self._loading = _inherited.keeping_decimal_context if start.decimal_contexts else contextlib.nullcontext
         self._calls_left = start.calls_per_process or sys.maxsize
         _definitions.shared.start()
         _main_module.replace()
@@ -169,6 +170,7 @@ class CallRunner:
                     for setting in pickle.load(file):
                         _apply(setting)
             _inherited.filter_warnings(start.warning_filters)
+            _inherited.set_decimal_contexts(start.decimal_contexts)
             if start.script is not None:
                 _spawn.import_script(start.script, root)
             if os.path.exists(initializer):
@@ -195,7 +197,8 @@ class CallRunner:
         return parts
 
     def _call(self, definitions: Received, function: Received, arguments: Received, modules: Sequence[str]) -> bytes:
-        parts = self._load(definitions, function, arguments)
+        with self._loading():
+            parts = self._load(definitions, function, arguments)
         _inherited.set_numpy_errors(self._numpy_errors, modules)
         # `Executor.start` sends `int`. It must not use up the check, because only later calls may bring changed objects along.
         with contextlib.nullcontext() if parts[0] is int else self._arrivals:
