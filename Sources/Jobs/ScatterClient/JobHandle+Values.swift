@@ -7,14 +7,37 @@ import ScatterJobs
 
 extension JobHandle {
     /// Stores the part of a value that begins at `offset`, adds it to the job, and returns its blobs.
+    ///
+    /// Only the client knows which values it can drop, so a lack of room is not waited out. The error is `tooLarge`, and
+    /// the value's name cannot be used again.
     /// - Parameter next: returns the part's next bytes, and none at its end.
     package func store(_ value: JobValue, from offset: Int, next: () async throws(CoterieError) -> [UInt8])
         async throws(CoterieError) -> [Blob]
     {
         try requireValues(like: value)
+        var (part, writes): (JobValue, [LoopFuture<Blob>]) = (value, [])
+        do throws(CoterieError) {
+            try await write(value, from: offset, next: next) { writes.append($0) }
+            for write in writes { part.blobs.append(try await write.value()) }
+        } catch {
+            guard error.code == .tooLarge else { throw error }
+            // Nodes would keep blobs that the record does not name until the job ends.
+            part.blobs = []
+            for write in writes { if let blob = try? await write.value() { part.blobs.append(blob) } }
+            for i in part.blobs.indices { part.blobs[i].holders = [] }
+            if !part.blobs.isEmpty { try await add(part, at: offset) }
+            throw error
+        }
+        try await add(part, at: offset)
+        return part.blobs
+    }
+
+    private func write(
+        _ value: JobValue, from offset: Int, next: () async throws(CoterieError) -> [UInt8],
+        onWrite: (LoopFuture<Blob>) -> Void
+    ) async throws(CoterieError) {
         // On one machine, a copy on this node saves a transfer, and no link needs relief.
         let isSpread: Bool = value.size >= OutgoingBlob.spreadBytes ? await spansMachines() : false
-        var part: JobValue = value
         var storing: FIFO<LoopFuture<Blob>> = FIFO()
         var rest: ArraySlice<UInt8> = try await next()[...]
         var position: Int = offset
@@ -32,14 +55,15 @@ extension JobHandle {
                 put.stripe = Int(value.name.prefix(4), radix: 16).map { $0 + 1 + position / Blob.usualBytes } ?? 0
             }
             position += bytes.count - JobValue.prefixBytes
-            storing.append(LoopFuture(on: loop) { [put] () throws(CoterieError) in try await self.store(put) {} })
-            if storing.count >= uploadsInFlight, let first = storing.popFirst() {
-                part.blobs.append(try await first.value())
+            let write: LoopFuture<Blob> = LoopFuture(on: loop) { [self, put] () throws(CoterieError) in
+                try await store(put) { () throws(CoterieError) in
+                    if let blocker, blocker.code == .tooLarge { throw blocker }
+                }
             }
+            onWrite(write)
+            storing.append(write)
+            if storing.count >= uploadsInFlight { _ = try await storing.popFirst()?.value() }
         }
-        while let first = storing.popFirst() { part.blobs.append(try await first.value()) }
-        try await add(part, at: offset)
-        return part.blobs
     }
 
     /// Gives the job a whole value that another job of its owner has. Throws `notFound` if a part is gone.

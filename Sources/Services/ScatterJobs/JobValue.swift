@@ -52,8 +52,10 @@ extension ScatterJob {
     /// The values that shards can use.
     public var wholeValues: [JobValue] { values.filter { !$0.isDropped && $0.storedBytes == $0.size } }
 
+    /// A part whose blobs are released is what remains of a failed upload. It drops its value.
     mutating func take(_ part: JobValue, at offset: Int, now: UInt64) -> SchedulingResult {
         guard !state.isTerminal else { return hasEnded }
+        if takesValues, part.hasValidName, part.isDropped { return drop(values: [part.name], remains: part) }
         guard takesValues, part.hasValidName, !part.blobs.isEmpty,
             part.blobs.allSatisfy({ $0.isValid && $0.size > JobValue.prefixBytes }),
             part.storedBytes <= part.size - offset
@@ -71,9 +73,10 @@ extension ScatterJob {
         return .done
     }
 
-    mutating func drop(values names: [String]) -> SchedulingResult {
+    mutating func drop(values names: [String], remains: JobValue? = nil) -> SchedulingResult {
         let wanted: Set<String> = Set(names)
         var dropped: [JobValue] = values.filter { wanted.contains($0.name) && !$0.isDropped }
+        if let remains { dropped.append(remains) }
         guard !dropped.isEmpty else { return .unchanged }
         for i in dropped.indices { for j in dropped[i].blobs.indices { dropped[i].blobs[j].holders = [] } }
         var room: Int = JobValue.releasedLimit

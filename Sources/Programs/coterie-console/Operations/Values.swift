@@ -34,11 +34,10 @@ extension Call {
         let value: JobValue = JobValue(name: variables[1], size: parameters.count("size") ?? 0)
         let blobs: [Blob] = try await withJob { handle in
             handle.keepFeeding()
-            // Only the client knows which values it can drop to make room, so it must learn of a shortage.
+            // The client repeats a request that would wait for nodes.
             handle.onBlocker = { [unowned handle] in
-                guard let blocker = handle.blocker else { return }
-                handle.close(
-                    CoterieError(blocker.code == .tooLarge ? .tooLarge : .busy, blocker.message, hint: blocker.hint))
+                guard let blocker = handle.blocker, blocker.code != .tooLarge else { return }
+                handle.close(CoterieError(.busy, blocker.message, hint: blocker.hint))
             }
             let read = try upload(to: handle) { [exchange] () throws(CoterieError) in try await exchange.read() }
             return try await handle.store(value, from: parameters.count("offset") ?? 0, next: read)
