@@ -1,5 +1,5 @@
 // Explains why a job finds nothing in the cache, by comparing it with the last job that had the same leaf command. The
-// explanation names files and variables, but no values.
+// explanation names files, variables and the parts of Python calls, but no values.
 import EventLoop
 import Model
 import NodeCore
@@ -38,18 +38,31 @@ extension ContentCopies {
         let header: [String] = isHeaderEqual ? [] : ["the header"]
         let archives: [[[ContentDigest]]] = [job, earlier].map { $0.fileArchives.map { $0.map(\.digest) } }
         guard preview.map({ [$0.archive].filter { !$0.isEmpty } }) ?? archives[0] != archives[1] else { return header }
+        let own: FileSums? = preview == nil ? await fileSums(of: job) : nil
         let new: [String: UInt32]? =
             if let preview {
                 preview.sums.map { Dictionary($0.map { ($0.path, UInt32(clamping: $0.checksum)) }) { $1 } }
             } else {
-                await fileSums(of: job)
+                own?.values
             }
         guard let new, let old = await fileSums(of: earlier) else { return header + ["the shipped files"] }
-        return header + Set(new.keys).union(old.keys).filter { new[$0] != old[$0] }.sorted().map { "the file \($0)" }
+        let (ours, theirs): ([String: String], [String: String]) = (own?.declared.parts ?? [:], old.declared.parts)
+        let parts: [String] = ours.isEmpty || theirs.isEmpty ? [] : differentNames(ours, theirs)
+        // The names of the Python client's own files mean nothing to a user, so the parts take their place.
+        let paths: [String] = differentNames(new, old.values).filter {
+            parts.isEmpty || !$0.hasPrefix(DeclaredDigests.folder)
+        }
+        return header + parts + paths.map { "the file \($0)" }
+    }
+
+    /// The names with different values, and then those that only one side has, which mostly follow from the others.
+    private func differentNames<Value: Equatable>(_ new: [String: Value], _ old: [String: Value]) -> [String] {
+        let changed: [String] = new.keys.filter { old[$0] != nil && new[$0] != old[$0] }
+        return changed.sorted() + Set(new.keys).symmetricDifference(old.keys).sorted()
     }
 
     /// The checksums of the job's shipped files, by path. Nil if the archives are too large or no longer stored.
-    private func fileSums(of job: ScatterJob) async -> [String: UInt32]? {
+    private func fileSums(of job: ScatterJob) async -> FileSums? {
         let blobs: [Blob] = Array(job.fileArchives.joined())
         guard blobs.bytes <= FileSums.comparedBytes, !blobs.contains(where: \.isReleased) else { return nil }
         var sums = FileSums()
@@ -66,6 +79,6 @@ extension ContentCopies {
                 sums = next
             }
         }
-        return sums.values
+        return sums
     }
 }

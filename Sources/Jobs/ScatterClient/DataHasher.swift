@@ -1,5 +1,5 @@
-// Hashes the data that a shard gets, for the result cache: everything but the modification times of files. A root and a
-// client must arrive at the same keys.
+// Hashes the data that a shard gets, for the result cache: everything but the modification times of files, and the
+// content for which ``DeclaredDigests`` stand. A root and a client must arrive at the same keys.
 import EventLoop
 import Model
 import ScatterCore
@@ -16,6 +16,7 @@ package final class DataHasher: @unchecked Sendable {
 
     private let hasher: ContentHasher
     private var reader = TarReader()
+    private var declared: DeclaredDigests = DeclaredDigests()
 
     package init() throws(CoterieError) {
         guard let hasher = try? ContentHasher() else { throw DataHasher.failure }
@@ -88,10 +89,14 @@ package final class DataHasher: @unchecked Sendable {
         while true {
             switch try reader.nextOfJob() {
             case nil: return
-            case .content(let content): try add(content[...])
+            case .content(let content):
+                declared.add(content: content)
+                if !declared.replacesContent { try add(content[...]) }
             case .entry(let entry):
+                declared.begin(entry)
                 let (kind, size, target): (UInt8, UInt64, String) =
                     switch entry.kind {
+                    case .file where declared.replacesContent: (6, 0, "")
                     case .file(let size): (1, size, "")
                     case .directory: (2, 0, "")
                     case .link(let target): (3, 0, target)

@@ -8,12 +8,14 @@ package struct FileSums: Sendable {
     package static let comparedBytes: Int = 256 << 20
 
     package private(set) var values: [String: UInt32] = [:]
+    /// That of the last archive, which is the job's own.
+    package private(set) var declared: DeclaredDigests = DeclaredDigests()
     private var reader: TarReader = TarReader()
     private var path: String = ""
 
     package init() {}
 
-    package mutating func beginArchive() { reader = TarReader() }
+    package mutating func beginArchive() { (reader, declared) = (TarReader(), DeclaredDigests()) }
 
     package mutating func add(references blob: [UInt8]) throws(WireError) {
         for file in try FileReference.all(inArchiveBlob: blob) {
@@ -26,8 +28,12 @@ package struct FileSums: Sendable {
         reader.feed(bytes)
         while let event = try reader.next() {
             switch event {
-            case .entry(let entry): begin(entry)
-            case .content(let content): add(content: content)
+            case .entry(let entry):
+                declared.begin(entry)
+                if !declared.replacesContent { begin(entry) }
+            case .content(let content):
+                declared.add(content: content)
+                if !declared.replacesContent { add(content: content) }
             }
         }
     }
