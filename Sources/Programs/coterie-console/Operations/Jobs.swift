@@ -88,7 +88,7 @@ extension Operation {
             try await call.client.schedule(.cancelGather(id: call.name), key: call.key)
             return try await call.jobDocument(call.name)
         },
-        retryFiles, retry, update,
+        ownFiles, retryFiles, retry, update,
         Operation(
             method: "DELETE", path: "/v1/gathers/{id}", summary: "Delete an ended job",
             response: .json(.object([.optional("keptFor", .list(.string, limit: .max))]))

@@ -7,6 +7,11 @@ import ScatterJobs
 import Wire
 
 extension Operation {
+    static let ownFiles: Operation = Operation(
+        method: "GET", path: "/v1/gathers/{id}/files", summary: "Read the tar archive of a job that you have created",
+        response: .bytes("application/octet-stream")
+    ) { try await $0.sendOwnFiles() }
+
     static let retryFiles = Operation(
         method: "PUT", path: "/v1/gathers/{id}/retry-files", summary: "Store a tar archive for a retry",
         parameters: [PieceBody.parameter], body: .bytes("application/octet-stream"),
@@ -36,6 +41,28 @@ extension Operation {
 }
 
 extension Call {
+    /// Sends the archive that a retry's would replace, so that a client can change a part of it. Shipped files may hold
+    /// secrets, which the permission to read a job's results does not cover.
+    fileprivate func sendOwnFiles() async throws -> JSONValue? {
+        try await withJob { handle in
+            guard handle.job.owner == caller.owner else {
+                throw CoterieError(.notAllowed, "gather \(name) was not created with this token")
+            }
+            try await handle.refresh(whole: true)
+            let blobs: [Blob] = handle.job.files
+            guard !blobs.contains(where: \.isReleased) else {
+                throw CoterieError(.notFound, "the files of gather \(name) have been removed")
+            }
+            exchange.beginStream(type: "application/octet-stream", bytes: blobs.reduce(0) { $0 + $1.size })
+            for (number, blob) in blobs.enumerated() {
+                if number + 1 < blobs.count { handle.prefetch(blobs[number + 1]) }
+                try await exchange.write(handle.fetch(blob, keeps: false))
+            }
+            exchange.endStream()
+        }
+        return nil
+    }
+
     /// Stores the archive of files that a retry will ship. The answer lists the stored blobs. The client passes that
     /// list in the retry request, which may therefore go to another node.
     fileprivate func storeRetryFiles() async throws -> JSONValue {
