@@ -57,9 +57,11 @@ RETRY_FIELDS: dict[str, tuple[str, Callable[[Any], object]]] = {{
 
 
 class Retrier(abc.ABC):
+    id: str
+
     def retry(
         self,
-        command: str | None = None,
+        command: str | Callable[..., object] | None = None,
         *,
         merge: str | None = None,
         workdir: StrPath | None = None,
@@ -70,13 +72,16 @@ class Retrier(abc.ABC):
         """Runs the shards that have no result again, optionally with a corrected command or other settings.
 
         `workdir` and `files` replace all files of the job. With `merge` alone, a job that succeeded runs only its merge.
+        For a job of `Cluster.map`, `command` is a corrected function, which brings its globals, modules and packages.
 
 {descriptions(RETRY_OPTIONS)}
         checkpoints: Whether shards continue from their checkpoints. A retry that changes what they run must say so.
         """
-        self._retry(command, merge, workdir, files, checkpoints, {{
+        notes = self._retry(command, merge, workdir, files, checkpoints, {{
 {entries(RETRY_OPTIONS)}
         }})
+        for note in notes:
+            warnings.warn(f"job {{self.id}}: {{note}}", JobWarning, stacklevel=2)
 
     def update(
         self,
@@ -95,9 +100,10 @@ class Retrier(abc.ABC):
 
     @abc.abstractmethod
     def _retry(
-        self, command: str | None, merge: str | None, workdir: StrPath | None, files: Iterable[StrPath], checkpoints: str | None,
-        changes: dict[str, Any],
-    ) -> None: ...
+        self, command: str | Callable[..., object] | None, merge: str | None, workdir: StrPath | None, files: Iterable[StrPath],
+        checkpoints: str | None, changes: dict[str, Any],
+    ) -> list[str]:
+        """Returns the warnings."""
 
     @abc.abstractmethod
     def _update(self, parallel: int | str | None, changes: dict[str, Any]) -> None: ...
@@ -121,11 +127,13 @@ from __future__ import annotations
 
 import abc
 import itertools
+import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal
 
 from .._connection._transport import milliseconds
 from .._connection._upload import Input
+from .._errors import JobWarning
 from .._files._archive import StrPath
 from .._files._here import directory
 from .._limits import LIST_ITEMS

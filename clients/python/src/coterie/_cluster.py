@@ -227,9 +227,14 @@ class Cluster(Submitter, Maps):
 
     def job(self, id: str) -> Job:
         """A job that exists, whoever started it."""
-        job = Job(self._transport, id)
-        job._status(self._transport.patient())
-        return job
+        return self._job(Job(self._transport, id)._status(self._transport.patient()))
+
+    def jobs(self) -> list[Job]:
+        """The jobs that the cluster has, whoever started them, oldest first."""
+        return [self._job(status) for status in self._transport.patient().call("GET", "/v1/gathers")["gathers"]]
+
+    def _job(self, status: Mapping[str, Any]) -> Job:
+        return Job(self._transport, status["id"])
 
     def queue(self, name: str) -> Queue:
         return Queue(self._transport, name)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import math
-import secrets
 import threading
 import time
 from collections.abc import Iterator, Mapping
@@ -19,6 +18,7 @@ from .._files._archive import Tree, pack
 from .._files._here import umask_field
 from ._job import Job
 from ._pieces import send
+from ._titles import job_id
 
 KEEPALIVE_SECONDS = 10.0
 _CLIENT_GONE_SECONDS = 60.0
@@ -129,7 +129,7 @@ def opening(transport: Transport, options: Mapping[str, object], tree: Tree) -> 
     """Creates a job and ships its files. The caller sends its input; if that fails, the job is discarded."""
     transport = transport.patient()
     with pack(tree) as archive:
-        body = {"name": f"python-{secrets.token_hex(6)}"} | {key: value for key, value in options.items() if value is not None}
+        body = {"name": job_id()} | {key: value for key, value in options.items() if value is not None}
         job = FedJob(transport, _create(transport, {**body, **umask_field(body), "open": True}))
         try:
             with job.kept_alive():

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import time
 import warnings
-from collections.abc import Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
@@ -14,7 +15,7 @@ from .._connection._transport import LEAST_SILENCE_SECONDS, Transport, milliseco
 from .._connection._upload import Upload
 from .._connection._wait_limit import GRACE_SECONDS, GaveUp, WaitLimit
 from .._errors import CoterieError, JobFailed, JobWarning, log, shard_name
-from .._files._archive import StrPath, pack, project_tree
+from .._files._archive import StrPath, Tree, pack, project_tree
 from .._files._doubts import strictly
 from .._files._in_place import MERGE, InPlaceFolder
 from .._files._output import OutputFolder
@@ -27,6 +28,7 @@ from ._keywords import FIELDS, RETRY_FIELDS, Retrier
 from ._keywords import duration as duration
 from ._log_stream import LogStream
 from ._pieces import send
+from ._progress import Progress
 from ._result_stream import ResultStream
 from ._waits import WaitLog
 
@@ -49,6 +51,9 @@ class Job(Retrier):
         self._warned_run: int | None = None
         #: The local files that this object's `submit` has given to the job.
         self._uploads: Uploads | None = None
+        #: The default of `progress`.
+        self._shows_progress: bool = False
+        self._has_explained_miss: bool = False
 
     def __repr__(self) -> str:
         return f"<coterie.Job {self.id}>"
@@ -74,19 +79,19 @@ class Job(Retrier):
         """The job's document once it has ended, in whatever state. Raises `TimeoutError` if it still runs, or no node answers in time."""
         return self._wait(timeout)
 
-    def _wait(self, timeout: float | None, must_be_map: bool = False) -> dict[str, Any]:
+    def _wait(self, timeout: float | None, progress: Progress | None = None) -> dict[str, Any]:
         wait_log = WaitLog()
         with self._within(timeout, GRACE_SECONDS) as transport:
-            for seconds in waits(timeout, longest=WaitLog.SECONDS):
-                status = self._status(transport, 0 if must_be_map else seconds)
-                if must_be_map and _map_results.MAP_LEAF not in status["leaf"]:
-                    raise ValueError(f"job {self.id} was not started by Cluster.map: read it with result() or results()")
+            for seconds in waits(timeout, longest=progress.seconds if progress else WaitLog.SECONDS):
+                status = self._status(transport, seconds)
+                if progress:
+                    progress.show(status)
+                    self._explain_miss(status)
                 # Reading the results gives the warnings of a job that has some.
                 if status["state"] in ("failed", "cancelled"):
                     wait_log.warn_of_checkpoints(status)
                 if status["state"] != "running":
                     return status
-                must_be_map = False
                 wait_log.check(status.copy)
         raise TimeoutError(f"job {self.id} still runs after {timeout} s")
 
@@ -275,16 +280,80 @@ class Job(Retrier):
         self._has_read_shards = True
         return stream.end
 
-    def values(self, timeout: float | None = None, *, out: StrPath | None = None, default: object = ...) -> list[Any]:
-        """Waits for the results of `Cluster.map`, in order. Raises `JobFailed` if a call has none, unless there is a `default`."""
-        with self._within(timeout) as transport:
-            return _map_results.values(transport, self._path, self._wait(timeout, must_be_map=True), out, default)
+    def values(
+        self,
+        timeout: float | None = None,
+        *,
+        out: StrPath | None = None,
+        default: object = ...,
+        wait: bool = True,
+        progress: bool | None = None,
+    ) -> list[Any]:
+        """Waits for the results of `Cluster.map`, in order. Raises `JobFailed` if a call has none, unless there is a `default`.
 
-    def failures(self, timeout: float | None = None) -> dict[int, str]:
-        """Waits for the end of `Cluster.map`, and returns the output and traceback of each failed call, by the index of its item."""
+        With `wait=False` it returns the values so far, and `default` or None for the other calls. `progress` shows a tqdm bar.
+        """
         with self._within(timeout) as transport:
-            self._wait(timeout, must_be_map=True)
-            return _map_results.failures(transport, self._path)
+            status = self._map_status(timeout)
+            if wait:
+                with self._progress(progress) as bar:
+                    status = self._wait(timeout, bar)
+            return _map_results.values(transport, self._path, status, out, None if default is ... and not wait else default)
+
+    def as_completed(
+        self, timeout: float | None = None, *, out: StrPath | None = None, progress: bool | None = None
+    ) -> Iterator[tuple[int, Any]]:
+        """Yields the index and the value of each call of `Cluster.map` once it has finished, beginning with those that have.
+
+        After all values, it raises `JobFailed` if a call has none, or `TimeoutError` if the job still ran after `timeout` seconds.
+        """
+        deadline = math.inf if timeout is None else time.monotonic() + timeout
+        with self._within(timeout) as transport, self._progress(progress) as bar:
+            bar.show(status := self._map_status(timeout))
+            wait_log, check_at = WaitLog(), time.monotonic() + bar.seconds
+            reader = _map_results.Reader(transport, self._path, status, out)
+            for pair in reader.values():
+                if pair:
+                    yield pair
+                if time.monotonic() >= min(check_at, deadline):
+                    bar.show(status := self._status(transport))
+                    self._explain_miss(status)
+                    wait_log.check(status.copy)
+                    check_at = time.monotonic() + bar.seconds
+                    if time.monotonic() >= deadline:
+                        reader.stop_after(status)
+                        deadline = math.inf
+            if not reader.end:
+                raise TimeoutError(f"job {self.id} still runs after {timeout} s")
+            bar.show(reader.end)
+            self._explain_miss(reader.end)
+            if reader.end["state"] != "succeeded":
+                raise JobFailed(reader.end)
+
+    def failures(self, timeout: float | None = None, *, wait: bool = True) -> dict[int, str]:
+        """Waits for the end of `Cluster.map`, and returns the output and traceback of each failed call, by the index of its item.
+
+        With `wait=False` it returns the failures so far.
+        """
+        with self._within(timeout) as transport:
+            status = self._map_status(timeout)
+            return _map_results.failures(transport, self._path, self._wait(timeout) if wait else status)
+
+    def _map_status(self, timeout: float | None) -> dict[str, Any]:
+        with self._within(timeout, GRACE_SECONDS) as transport:
+            status = self._status(transport)
+        if not _map_results.is_map(status):
+            raise ValueError(f"job {self.id} was not started by Cluster.map: read it with result() or results()")
+        self._explain_miss(status)
+        return status
+
+    def _progress(self, is_shown: bool | None) -> Progress:
+        return Progress(self._shows_progress if is_shown is None else is_shown)
+
+    def _explain_miss(self, status: dict[str, Any]) -> None:
+        if "cacheDifference" in status and status["run"] == 1 and not self._has_explained_miss:
+            self._has_explained_miss = True
+            log.warning("coterie: job %s reuses nothing: %s", self.id, status["cacheDifference"])
 
     def cancel(self) -> None:
         self._transport.call("POST", f"{self._path}/cancel", once=True)
@@ -393,25 +462,30 @@ class Job(Retrier):
 
     def _retry(
         self,
-        command: str | None,
+        command: str | Callable[..., object] | None,
         merge: str | None,
         workdir: StrPath | None,
         files: Iterable[StrPath],
         checkpoints: str | None,
         changes: dict[str, Any],
-    ) -> None:
-        named = {"leaf": command or None, "merge": merge, "checkpoints": checkpoints}
-        body = _changed_fields(changes) | {name: value for name, value in named.items() if value is not None}
+    ) -> list[str]:
+        if callable(command):
+            raise TypeError(f"job {self.id} was not started by Cluster.map, so it takes a command and not a function")
         with strictly(lambda: _is_strict(self.status())):
             tree = project_tree(workdir, files)
         if tree:
             self._inputs().add(tree.values())
+        return self._send_retry(command, merge, tree, checkpoints, changes)
+
+    def _send_retry(self, leaf: str | None, merge: str | None, tree: Tree, checkpoints: str | None, changes: dict[str, Any]) -> list[str]:
+        named = {"leaf": leaf or None, "merge": merge, "checkpoints": checkpoints}
+        body = _changed_fields(changes) | {name: value for name, value in named.items() if value is not None}
+        if tree:
             with pack(tree) as archive:
                 body["archive"] = send(self._transport.patient(), self._path, "retry-files", Upload(archive, is_archive=True), {})[
                     "archive"
                 ]
-        for warning in self._transport.call("POST", f"{self._path}/retry", body, once=True).get("warnings", []):
-            warnings.warn(f"job {self.id}: {warning}", JobWarning, stacklevel=3)
+        return list(self._transport.call("POST", f"{self._path}/retry", body, once=True).get("warnings", []))
 
     def delete(self) -> list[str]:
         """Removes a job that has ended, with its results. Returns the ids of the jobs for which those are kept."""

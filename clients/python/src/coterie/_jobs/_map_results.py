@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import math
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from .._connection._transport import Transport
@@ -21,28 +22,54 @@ from ._result_stream import ResultStream
 MAP_LEAF = f"{LEAF} map-1"
 
 
-def _results(transport: Transport, path: str) -> Iterator[ShardResult]:
-    # The results are unpickled, so they must not be those of somebody else's job.
-    stream, done = ResultStream(transport, path, only_mine=True), set()
-    for result in stream:
-        if result and result.shard not in done:
-            done.update([result.shard] if result.ok else [])
-            yield result
-    if (missing := stream.end["shards"]["successful"] - len(done)) > 0:
-        raise CoterieError("notFound", f"{missing} results of job {stream.end['id']} were removed or are lost", "submit the job again")
+def is_map(status: Mapping[str, Any]) -> bool:
+    return MAP_LEAF in status.get("leaf", "")
 
 
-def values(transport: Transport, path: str, status: dict[str, Any], out: StrPath | None, default: object) -> list[Any]:
-    if status["state"] != "succeeded" and default is ...:
-        raise JobFailed(status)
-    found, output = [default] * (status["shards"]["total"] or 0), None if out is None else Output(out, Uploads.of(status))
-    warned: set[str] = set()
-    printer = Printer()
-    for result in _results(transport, path):
-        if result.ok:
+class Reader:
+    """Reads a map's results in the order in which they were stored. None stands for two seconds without one."""
+
+    def __init__(self, transport: Transport, path: str, status: dict[str, Any], out: StrPath | None = None) -> None:
+        self._transport, self._path, self._status = transport, path, status
+        self._output: Output | None = None if out is None else Output(out, Uploads.of(status))
+        self._limit: float = math.inf
+        #: The job's document, once all its results are read.
+        self.end: dict[str, Any] = {}
+
+    def stop_after(self, status: dict[str, Any]) -> None:
+        """If the job was running in this document, only the results that it had then are read."""
+        if status["state"] == "running":
+            self._status, self._limit = status, sum(status["shards"][kind] for kind in ("successful", "failed", "timedOut"))
+
+    def results(self) -> Iterator[ShardResult | None]:
+        # The results are unpickled, so they must not be those of somebody else's job.
+        stream = ResultStream(self._transport, self._path, only_mine=True)
+        seen: set[int] = set()
+        done: set[int] = set()
+        for result in stream if self._limit else ():
+            if not result:
+                yield None
+            elif result.shard not in done:
+                seen.add(result.shard)
+                done.update([result.shard] if result.ok else [])
+                yield result
+            if len(seen) >= self._limit:
+                return
+        self.end = stream.end
+        if self.end and (missing := self.end["shards"]["successful"] - len(done)) > 0:
+            raise CoterieError("notFound", f"{missing} results of job {self.end['id']} were removed or are lost", "submit the job again")
+
+    def values(self) -> Iterator[tuple[int, Any] | None]:
+        """Also shows what the calls have printed, and writes their files. A failed call gives None."""
+        warned: set[str] = set()
+        printer, output = Printer(), self._output
+        for result in self.results():
+            if not (result and result.ok):
+                yield None
+                continue
             reply = decode_stored(result.output)
             (outcome,) = decode_outcomes(reply.outcomes)
-            found[result.shard] = _outcomes.load(outcome.payload, result.node)
+            value = _outcomes.load(outcome.payload, result.node)
             _outcomes.show(reply, result.node, printer, warned)
             if output:
                 _outcomes.show_notes(output.write(reply.files, reply.worker), warned)
@@ -50,14 +77,25 @@ def values(transport: Transport, path: str, status: dict[str, Any], out: StrPath
                 _outcomes.check_files(", ".join(file.path for file in reply.files[:5]), result.node, "pass out= to values()", warned)
             if not reply.files:
                 _outcomes.check_files(result.discarded, result.node, "submit the job with return_files=True", warned)
-    left_out = LeftOut()
-    left_out.learn(transport, path, status)
-    _outcomes.show_notes(left_out.notes(), warned)
-    if output:
-        output.check()
-    return found
+            yield result.shard, value
+        left_out = LeftOut()
+        left_out.learn(self._transport, self._path, self.end or self._status)
+        _outcomes.show_notes(left_out.notes(), warned)
+        if output:
+            output.check()
 
 
-def failures(transport: Transport, path: str) -> dict[int, str]:
-    found = {result.shard: None if result.ok else result.stderr.strip() or result.error for result in _results(transport, path)}
+def values(transport: Transport, path: str, status: dict[str, Any], out: StrPath | None, default: object) -> list[Any]:
+    if status["state"] != "succeeded" and default is ...:
+        raise JobFailed(status)
+    reader = Reader(transport, path, status, out)
+    reader.stop_after(status)
+    found = dict(filter(None, reader.values()))
+    return [found.get(index, default) for index in range(max(status["shards"]["total"] or 0, max(found, default=-1) + 1))]
+
+
+def failures(transport: Transport, path: str, status: dict[str, Any]) -> dict[int, str]:
+    reader = Reader(transport, path, status)
+    reader.stop_after(status)
+    found = {result.shard: None if result.ok else result.stderr.strip() or result.error for result in filter(None, reader.results())}
     return {index: text for index, text in sorted(found.items()) if text is not None}

@@ -13,6 +13,8 @@ from .._files._archive import Tree
 from .._files._uploads import Uploads
 from .._jobs._job import Job, duration
 from .._jobs._map_results import MAP_LEAF
+from .._jobs._progress import load_tqdm
+from .._jobs._titles import function_name, job_id, titled
 from .._limits import SHARDS
 from .._protocol import FRAME, STREAM_BYTES, VALUES, Batch, encode
 from .._shipping import _python_check
@@ -43,21 +45,26 @@ class Maps:
         keep: float | None = None,
         cache: bool = False,
         return_files: bool = False,
+        progress: bool = False,
         **options: Unpack[WorkerOptions],
     ) -> Job:
         """Starts a job that calls `fn` for each item, and returns once the cluster has stored all calls.
 
         Any process with the same credential can read `job.values()`, until `keep` seconds after the end, by default 7 days. With
         `cache`, a call whose code and arguments equal those in an earlier such job gets its result from there. With `return_files`,
-        the job also stores what calls write into their working directory. The other options are those of `Executor`.
+        the job also stores what calls write into their working directory. With `progress`, the returned job shows a tqdm bar
+        while its values are awaited. The other options are those of `Executor`.
         """
         if not iterables:
             raise TypeError("map needs at least one iterable")
         if all(map(SHARDS.is_exceeded_by, iterables)):
             raise ValueError(_TOO_MANY)
+        if progress:
+            load_tqdm()
         environment = Environment(options, returns_files=return_files, is_durable=True, is_cached=cache)
         environment.begin()
-        calls = list(_pickled(PackedFunction(environment.packer, fn), environment, zip(*iterables, strict=False)))
+        function, title = PackedFunction(environment.packer, fn), function_name(fn)
+        calls = list(_pickled(function, environment, zip(*iterables, strict=False)))
         code = environment.cached_snapshot() if cache else environment.snapshot(is_idle=False)
         if environment.packages.is_automatic:
             environment.packages.ship(None, is_generous=True)  # No client will be there to ship more later.
@@ -68,7 +75,8 @@ class Maps:
         ):
             environment.packages.ship_interpreter()
         shipped = {value for call in calls for value in call[1] if value.is_shared or _size(call) > STREAM_BYTES}
-        fields = environment.fields | {"name": name, "keep": duration(keep), "leaf": MAP_LEAF}
+        fields = environment.fields | {"name": job_id(title) if name is None else name, "keep": duration(keep)}
+        fields["leaf"] = titled(MAP_LEAF, title)
         fields |= {"streamLeaf": True, "frames": True, "unordered": True}
         # Each node that cannot run the calls can cost a shard one attempt.
         fields["retries"] = min(100, 2 + len(self._transport.patient().call("GET", "/v1/members")["members"]))
@@ -85,7 +93,9 @@ class Maps:
                 job._transport.call("POST", f"{job._path}/shards", b"".join(frames), query={"first": first})
                 first += len(frames)
             job._transport.call("POST", f"{job._path}/shards", query={"first": first, "end": 1})
-        return Job(self._transport, job.id)
+        submitted = Job(self._transport, job.id)
+        submitted._shows_progress = progress
+        return submitted
 
 
 def _pickled(function: PackedFunction, environment: Environment, items: Iterable[tuple[object, ...]]) -> Iterator[_Call]:

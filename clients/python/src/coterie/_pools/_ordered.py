@@ -11,15 +11,12 @@ from collections.abc import Iterable, Sized
 from typing import Any
 
 from .._errors import check_process
+from .._jobs._progress import load_tqdm
 from ._batching import Result
 
 
 def progress_bar(iterables: tuple[Iterable[object], ...]) -> Any:
-    try:
-        from tqdm.auto import tqdm
-    except ImportError:
-        raise ImportError("progress=True needs tqdm: pip install tqdm") from None
-    return tqdm(total=min((len(iterable) for iterable in iterables if isinstance(iterable, Sized)), default=None), unit="call")
+    return load_tqdm()(total=min((len(iterable) for iterable in iterables if isinstance(iterable, Sized)), default=None), unit="call")
 
 
 class OrderedResults:
