@@ -1,11 +1,15 @@
 """`Cluster.map` with the result cache."""
 
+import re
 import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from clusters import CLIENT, TIMEOUT, LocalCluster, write
 from test_packages import install
+
+from coterie._shipping._cache_files import _read_module
 
 MODEL = """
 import abc, dataclasses, enum, functools, typing
@@ -53,7 +57,8 @@ def test_pickles_differ_if_and_only_if_calls_do() -> None:
         variables = {"PYTHONPATH": str(CLIENT / "src"), "PYTHONHASHSEED": str(seed)}
         return set(subprocess.check_output([sys.executable, "-c", model + DIGEST], env=variables, text=True, timeout=TIMEOUT).split())
 
-    found = digests(MODEL, 1) | digests(MODEL, 2)
+    moved = "# A comment.\nUNUSED = 1\n" + MODEL.replace('    words.add("more")', '\n    # Another.\n    words.add(  "more")')
+    found = digests(MODEL, 1) | digests(MODEL, 2) | digests(moved, 1)
     assert len(found) == 1
     edits = {"side**2": "side**3", "object(), 2": "object(), 2.0", '"six"': '"ten"', '"two"': '"ten"', '"red"': '"rot"'}
     assert len(found.union(*(digests(MODEL.replace(old, new), 1) for old, new in edits.items()))) == 1 + len(edits)
@@ -63,7 +68,8 @@ def test_equal_calls_are_reused_and_changed_code_is_not(local: LocalCluster, tmp
     submit = """
 import sys
 sys.path += ["site-packages", "elsewhere"]
-import coterie
+import coterie, logging
+logging.disable()  # A miss is explained.
 
 def call(square):
     import editable, own, shop
@@ -87,3 +93,100 @@ print(job.status()["reused"], [value and value[0][0] + value[1] for value in val
         write(tmp_path, {module: "RATE = 100"})
         assert run([1]) == f"0 [{2 + 100 * number}]"
     assert run([1], MODEL.replace("object(), 2", "object(), 3")) == "0 [303]"
+
+
+OWN = """
+import functools
+RATE = 3
+
+def logged(function):
+    @functools.wraps(function)
+    def wrapper(*args):
+        return function(*args)
+    return wrapper
+
+def share(n):
+    return RATE // n
+"""
+SWEEP = """
+import coterie, own
+FACTOR = 2
+
+class Scale:
+    def of(self, n):
+        return n * FACTOR
+
+def helper(n):
+    return Scale().of(n) + 1
+
+@own.logged
+def sweep(n):
+    return [helper(own.share(each)) for each in [n]][0]
+
+job = coterie.connect().map(sweep, [1, 3, 0], cache=True, max_workers=1)
+print(job.values(default=None), job.status()["reused"], job.id)
+"""
+
+
+def _run(local: LocalCluster, directory: Path, script: str, own: str) -> tuple[str, str, str]:
+    """The values with the number of reused ones, the job's id, and what the client has said about a miss."""
+    write(directory, {"own.py": own})
+    with local.start_script(directory, "import sys; sys.dont_write_bytecode = True" + script) as process:
+        output, errors = process.communicate(timeout=TIMEOUT)
+    assert process.returncode == 0, errors
+    values, id = output.strip().rsplit(" ", 1)
+    return values, id, errors.strip().rpartition("with this leaf: ")[2]
+
+
+def test_comments_keep_the_cache_and_tracebacks_follow_them(local: LocalCluster, tmp_path: Path) -> None:
+    script = SWEEP.replace("sweep", "commented")
+    assert _run(local, tmp_path, script, OWN)[0] == "[7, 3, None] 0"
+    script = "\n# A comment.\ndef unused(): pass\n" + script.replace("    return [helper", "    # Another.\n\n    return [helper")
+    own = OWN.replace("    return RATE // n", "\n    # A third.\n    return RATE // n  # And a fourth.")
+    values, id, said = _run(local, tmp_path, script, own)
+    assert (values, said) == ("[7, 3, None] 2", "")
+    with local.connect() as cluster:
+        frames = re.findall(r'File "(.*)", line (\d+), in (commented|share)', cluster.job(id).failures()[2])
+    (path, line, _), (own_path, own_line, _) = frames
+    assert path == str(tmp_path / "main.py") and "return [helper" in script.split("\n")[int(line) - 1]
+    assert own_path.endswith("/own.py") and "RATE // n" in own.split("\n")[int(own_line) - 1]
+
+
+def test_a_miss_names_what_differs(local: LocalCluster, tmp_path: Path) -> None:
+    script, own = SWEEP, OWN
+    _run(local, tmp_path, script, own)
+    edits = {
+        "the global FACTOR": ("FACTOR = 2", "FACTOR = 4"),
+        "the function helper": ("(n) + 1", "(n) + 2"),
+        "the function sweep": ("[0]", "[-1]"),
+        "the class Scale": ("n * FACTOR", "n + FACTOR"),
+        "the function own.share": ("RATE // n", "RATE * 2 // n"),
+        "the global own.RATE": ("RATE = 3", "RATE = 6"),
+    }
+    for part, edit in edits.items():
+        script, own = "\n# Moves everything.\n" + script.replace(*edit), "#\n" + own.replace(*edit)
+        values, id, said = _run(local, tmp_path, script, own)
+        assert values.endswith(" 0") and said == part
+    assert "the global own.RATE" in local.run("gather", "show", id)
+
+
+@pytest.mark.parametrize("read", ["sys._getframe().f_lineno", "len(open(own.__file__).read())", "len(source(own.share))"])
+def test_a_call_that_reads_positions_or_comments_misses(local: LocalCluster, tmp_path: Path, read: str) -> None:
+    script = f"""
+import coterie, own
+from inspect import getsource as source
+job = coterie.connect().map(lambda _: {read}, [0], cache=True, max_workers=1)
+print(job.values(), job.status()["reused"], job.id)
+"""
+    first = _run(local, tmp_path, script, OWN)[0]
+    second, _, said = _run(local, tmp_path, "\n" + script, OWN.replace("// n", "// n  # A comment."))
+    assert second != first and second.endswith(" 0") and "which the calls" in said
+
+
+def test_which_modules_can_read_their_text() -> None:
+    def reads(source: str) -> bool:
+        module = _read_module(source.encode())
+        return module is None or module.reads_positions or module.has_source_path
+
+    assert not any(map(reads, ["Path(__file__).resolve().parent / 'a'", "os.path.dirname(os.path.abspath(__file__))", "lineno = 1"]))
+    assert all(map(reads, ["open(__file__)", "Path(__file__).parent.glob('*.py')", "from traceback import format_exc", "def ("]))

@@ -53,7 +53,8 @@ locate()
 def test_what_a_loader_has_stored_reaches_workers_and_the_cache(local: LocalCluster, tmp_path: Path) -> None:
     write(tmp_path, {"config.py": _CONFIG})
     script = """
-        import config, coterie, pathlib
+        import config, coterie, logging, pathlib
+        logging.disable()  # A miss is explained.
         for rate in (5, 6, 6):
             pathlib.Path("rates.json").write_text('{"rate": %d}' % rate)
             config.load("rates.json")
@@ -124,7 +125,8 @@ def test_files_that_calls_return_are_no_missed_edits(tmp_path: Path) -> None:
 def test_the_cache_notices_files_at_absolute_paths(local: LocalCluster, tmp_path: Path) -> None:
     write(tmp_path, {"a": "1", "b": "1", "table/c": "1"})
     script = """
-        import coterie, pathlib
+        import coterie, logging, pathlib
+        logging.disable()  # A miss is explained.
         HERE = pathlib.Path(__file__).parent
         TABLE = HERE / "table"
 

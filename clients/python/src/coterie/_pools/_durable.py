@@ -18,6 +18,7 @@ from .._jobs._titles import function_name, job_id, titled
 from .._limits import SHARDS
 from .._protocol import FRAME, STREAM_BYTES, VALUES, Batch, encode
 from .._shipping import _python_check
+from .._shipping._cache_files import cache_files
 from .._shipping._environment import Environment
 from .._shipping._layers import opening_with
 from .._shipping._options import WorkerOptions
@@ -83,6 +84,8 @@ class Maps:
         selection = environment.packages.selection()
         tree, uploads = environment.tree(code, selection, ()), Uploads()
         uploads.add(tree.values())
+        if cache:
+            tree |= cache_files(fn, function.globals, environment.packer, code, tree)
         with (
             tempfile.TemporaryDirectory() as directory,
             opening_with(self._transport, fields, tree | _as_files(shipped, directory), environment.layers(selection, tree)) as job,

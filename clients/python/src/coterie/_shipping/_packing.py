@@ -11,10 +11,11 @@ import copyreg
 import operator
 import pickle
 import random
+import secrets
 import sys
 import time
 import warnings
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any, TypeVar
 
@@ -22,9 +23,10 @@ from .. import _arrays
 from .._attributes import Place, index, is_marker
 from .._errors import JobWarning
 from .._files._windows import is_windows, shipped_name
-from .._pickling import CACHED, Pickler, are_plain, class_of, classes, is_importable, reduce_code, reduce_for_any_system, reduce_function
+from .._pickling import CACHED, Pickler, are_plain, class_of, classes, is_importable, reduce_for_any_system, reduce_function
 from .._protocol import Deferred
 from .._state import _definitions, _shared, _stable, _unchanged
+from .._state._positions import Positions
 from .._state._references import References
 from .._state._values import Part, Store, Writer, flatten, join
 from ._changes import Inputs
@@ -56,6 +58,9 @@ class Packer:
         self.shipped: Callable[[], Container[str]] = tuple
         self._has_changed_name = False
         self.store, self.references = Store(), References()
+        self.positions: Positions = Positions()
+        #: The modules and names of the functions without a module to import that arguments refer to.
+        self.item_functions: set[tuple[str, str]] = set()
         self._objects: dict[int, Any] = {}
         #: With `is_stable`, the paths in the initializer and in definitions.
         self._paths: set[str] = set()
@@ -94,7 +99,27 @@ class Packer:
         return token
 
     def namespace(self, names: dict[str, Any]) -> Deferred:
-        return Deferred(_definitions.namespace, self.token(names), {name: names[name] for name in _BASIC_GLOBALS if name in names})
+        basics = {name: names[name] for name in _BASIC_GLOBALS if name in names}
+        if self.is_stable and type(basics.get("__file__")) is str:  # As a string, it would make the file's comments count.
+            basics["__file__"] = Deferred(str, basics["__file__"].encode(errors="surrogatepass"), "utf-8", "surrogatepass")
+        return Deferred(_definitions.namespace, self.token(names), basics)
+
+    @property
+    def classes(self) -> list[type]:
+        """Those that were pickled by value."""
+        return [value for value in self._objects.values() if isinstance(value, type)]
+
+    @property
+    def namespaces(self) -> dict[str, int]:
+        """The token of the first namespace of each name."""
+        return {str(value.get("__name__")): token for token, value in reversed(self._objects.items()) if isinstance(value, dict)}
+
+    def succeed(self, namespaces: Mapping[str, int]) -> None:
+        """Lets functions share these `namespaces` of another packer in a worker, and nothing else. Call this first."""
+        self._token = _stable.Tokens(secrets.token_hex(16), namespaces).of
+
+    def without_definitions(self, value: object) -> Part:
+        return _CallPickler(self).part(value)
 
     def initializer(self, function: Callable[..., object], args: tuple[object, ...]) -> Callable[[], bytes]:
         """Pickles the function and its arguments now. The returned function adds their definitions, as those are at that time."""
@@ -195,6 +220,9 @@ class PackedFunction:
         # An argument that is also a part of the callable remains one.
         pickler.memo = self._pickler.memo
         data, definitions = pickler.part(arguments), self.definitions
+        for (_, name), value in pickler.needs.items():
+            if type(value) is FunctionType:
+                self._packer.item_functions.add((value.__module__, name))
         if pickler.needs and (more := frozenset(pickler.needs.keys() - needs.keys())):
             if more not in self._extended:
                 self._extended[more] = self._packer.definitions(needs | pickler.needs)
@@ -252,13 +280,15 @@ class _PartPickler(Pickler):
         classes[self._packer.token(obj)] = obj
         if self._packer.is_stable:
             reduced[2][0].pop("__slotnames__", None)  # Pickling an instance adds this, which would change the digest.
+            reduced[2][0].pop("__firstlineno__", None)
             reduced = reduced[0], _stable.untracked(reduced[1], _stable.UNTRACKED), *reduced[2:]
         return self._reduce_class(obj, reduced)
 
     def _reduce_stable(self, obj: Any) -> Any:
         kind: type = type(obj)
         if kind is CodeType:
-            return reduce_code(obj, _stable.file_name(obj.co_filename))
+            return self._packer.positions.reduce(obj)
+        self._packer.positions.note(obj)
         if kind is TypeVar and kind in self.dispatch_table:
             reduced: Any = self.dispatch_table[kind](obj)
             return reduced[0], _stable.untracked(reduced[1], None)

@@ -1,6 +1,7 @@
 """Makes the pickles of equal calls equal in every process, which the result cache goes by.
 
 Whatever still differs only causes a miss. Nothing that a call can use is left out, so a change never hits.
+File names and line numbers travel apart: see `_positions`.
 """
 
 from __future__ import annotations
@@ -27,7 +28,9 @@ _ORDERED = (str, bytes, int, float, bool, type(None))
 class Tokens:
     """Gives objects tokens that derive from their names, and not from their addresses, which differ between processes."""
 
-    def __init__(self) -> None:
+    def __init__(self, salt: str = "", namespaces: Mapping[str, int] | None = None) -> None:
+        """With a `salt`, the tokens differ from all others. The first namespace with a name in `namespaces` gets that token."""
+        self._salt, self._namespaces = salt, dict(namespaces or {})
         self._tokens: dict[int, int] = {}
         self._counts: Counter[str] = Counter()
 
@@ -39,18 +42,14 @@ class Tokens:
             else:
                 name = str(value.get("__name__")) if isinstance(value, dict) else ""
             self._counts[name] += 1
-            self._tokens[id(value)] = int.from_bytes(hashlib.sha256(ascii((name, self._counts[name])).encode()).digest()[:12], "big")
+            digest = hashlib.sha256(ascii((self._salt, name, self._counts[name])).encode()).digest()
+            self._tokens[id(value)] = self._namespaces.pop(name, int.from_bytes(digest[:12], "big"))
         return self._tokens[id(value)]
 
 
 def untracked(args: tuple[object, ...], name: str | None) -> tuple[object, ...]:
     """Replaces the random name in cloudpickle's arguments for a class or type variable. The first four have the user's names."""
     return (*args[:4], *(name if type(arg) is str and _TRACKER.fullmatch(arg) else arg for arg in args[4:]))
-
-
-def file_name(path: str) -> str:
-    """Removes the process id from the name of the folder in which Jupyter keeps cells."""
-    return re.sub(r"(?<=/ipykernel)_\d+/", "/", path)
 
 
 def _is_ordered(value: object) -> bool:
