@@ -87,13 +87,13 @@ class LocalCluster:
 
 
 @contextlib.contextmanager
-def local_cluster() -> Iterator[LocalCluster]:
+def local_cluster(*options: str) -> Iterator[LocalCluster]:
     sandbox = "auto" if os.geteuid() == 0 else "none"
     with tempfile.TemporaryDirectory(prefix="coterie-", dir="/tmp") as directory:
         os.chmod(directory, 0o755)
         cluster = LocalCluster(Path(directory))
         try:
-            cluster.run("up", "--detach", "--name", "test", "--data", f"{directory}/data", "--sandbox", sandbox)
+            cluster.run("up", "--detach", "--name", "test", "--data", f"{directory}/data", "--sandbox", sandbox, *options)
             # The first test of a process must not meet a cluster that still lacks the newest features.
             until(lambda: (level := cluster.json("status")["featureLevel"])["cluster"] == level["node"])
             yield cluster

@@ -15,7 +15,7 @@ from clusters import TIMEOUT, LocalCluster
 import coterie
 from coterie import _pool
 from coterie._pools._batching import Result
-from coterie._worker import _main
+from coterie._worker import _frames, _main
 
 
 def test_a_script_prints_the_same_with_both_pools(local: LocalCluster, tmp_path: Path) -> None:
@@ -66,7 +66,7 @@ def test_a_script_prints_the_same_with_both_pools(local: LocalCluster, tmp_path:
 def test_a_process_that_answers_and_exits_at_once_has_not_crashed() -> None:
     reading, writing = os.pipe()
     with open(reading, "rb") as answers, open(writing, "wb") as theirs:
-        _main._write_frame(theirs, b"spent")
+        _frames.write(theirs, b"spent")
         child = _main._Child.__new__(_main._Child)
         child._status, child._answers = 0, answers
         assert child._await_answer(None) == b"spent"

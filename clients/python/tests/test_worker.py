@@ -14,7 +14,20 @@ import cloudpickle
 import pytest
 from clusters import CLIENT, TIMEOUT, until
 
-from coterie._protocol import FRAME, INITIALIZER, PRINTED_BYTES, Batch, Kind, Reply, decode_outcomes, encode
+from coterie._protocol import (
+    FRAME,
+    INITIALIZER,
+    PRINTED_BYTES,
+    START,
+    Batch,
+    Kind,
+    Reply,
+    Start,
+    decode_outcomes,
+    decode_reply,
+    decode_stored,
+    encode,
+)
 from coterie._replies._printing import Printer
 from coterie._shipping._packing import Packer
 
@@ -23,15 +36,29 @@ def batch(*functions: Callable[[], object], budget: float = TIMEOUT, call_timeou
     return Batch([(b"", cloudpickle.dumps(function), pickle.dumps(((), {}))) for function in functions], budget, call_timeout, room)
 
 
-def run(directory: Path, *batches: Batch) -> list[Reply]:
+def answers(directory: Path, batches: tuple[Batch, ...]) -> tuple[list[bytes], subprocess.CompletedProcess[bytes]]:
     frames = b"".join(FRAME.pack(len(data)) + data for data in map(encode, batches))
     command, environment = [sys.executable, "-u", "-m", "coterie._worker._main"], {"PYTHONPATH": str(CLIENT / "src")}
-    output, replies = subprocess.check_output(command, input=frames, cwd=directory, env=environment, timeout=TIMEOUT), []
+    done = subprocess.run(command, input=frames, capture_output=True, cwd=directory, env=environment, timeout=TIMEOUT)
+    output, found = done.stdout, []
     while output:
         end = FRAME.size + FRAME.unpack_from(output)[0]
-        replies.append(pickle.loads(output[FRAME.size : end]))
+        found.append(output[FRAME.size : end])
         output = output[end:]
-    return replies
+    return found, done
+
+
+def run(directory: Path, *batches: Batch) -> list[Reply]:
+    found, done = answers(directory, batches)
+    assert done.returncode == 0, done.stderr
+    return list(map(decode_reply, found))
+
+
+def run_durable(directory: Path, *batches: Batch) -> tuple[list[Reply], str]:
+    (directory / START).parent.mkdir()
+    (directory / START).write_bytes(encode(Start(is_durable=True)))
+    found, done = answers(directory, batches)
+    return list(map(decode_stored, found)), done.stderr.decode()
 
 
 def values(reply: Reply) -> list[object]:

@@ -27,7 +27,7 @@ def test_files_are_there_when_the_result_is(cluster: coterie.Cluster, tmp_path: 
         assert os.access(out / "a/run", os.X_OK)
         write(out, {"blocked": ""})
         assert isinstance(pool.submit(os.system, "mkdir blocked; touch blocked/file").exception(TIMEOUT), OSError)
-        monkeypatch.setattr(_dispatcher, "STREAM_BYTES", 50_000)  # Too little for the files of a batch, and for the last one alone.
+        monkeypatch.setattr(_dispatcher, "REPLY_BYTES", 70_000)  # Too little for the files of a batch.
         list(pool.map(lambda size: save(f"{size}.bin", "x" * size), [*range(20), *range(20_000, 20_010), 60_000], timeout=TIMEOUT))
     assert {path.stat().st_size == int(path.stem) for path in out.glob("*.bin")} == {True} and len(list(out.glob("*.bin"))) == 31
     assert (out / "made before/kept").exists() and not (out / "input").exists()

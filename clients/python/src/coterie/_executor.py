@@ -6,6 +6,7 @@ import _thread
 import atexit
 import concurrent.futures
 import contextlib
+import functools
 import itertools
 import os
 import sys
@@ -29,6 +30,7 @@ from ._shipping._options import WorkerOptions
 from ._shipping._packing import PackedFunction, Sharing
 from ._state import _spawn
 from ._state._values import Part
+from ._worker._calls import map_chunk
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -205,18 +207,25 @@ class Executor(concurrent.futures.Executor):
         buffersize: int | None = None,
         progress: bool = False,
     ) -> Iterator[T]:
-        """Like the built-in `map`, with results in order. Batches are sized automatically, so `chunksize` is ignored.
+        """Like the built-in `map`, with results in order. Batches are sized automatically, so quick calls need no `chunksize`.
 
-        `buffersize` limits how many calls are submitted ahead of the results that were taken. `progress` shows a tqdm bar.
+        The calls of a chunk share one copy of `fn` and of their arguments, and fail together. `buffersize` limits how many chunks are
+        submitted ahead of the results that were taken. `progress` shows a tqdm bar.
         """
+        if chunksize < 1:
+            raise ValueError("chunksize must be greater than 0")
         if buffersize is not None and buffersize < 1:
             raise ValueError("buffersize must be None or greater than 0")
-        function = self._pickle_function(fn)
+        is_chunked, items = chunksize > 1, zip(*iterables, strict=False)
+        function = self._pickle_function(functools.partial(map_chunk, fn) if is_chunked else fn)
         receiver = OrderedResults(timeout, progress_bar(iterables) if progress else None)
-        submission, items = Submission(self._dispatcher, fn, function, receiver), zip(*iterables, strict=False)
+        submission = Submission(self._dispatcher, fn, function, receiver, chunksize)
+        calls = zip(iter(lambda: tuple(itertools.islice(items, chunksize)), ())) if is_chunked else items
 
         def submit(count: int | None) -> None:
-            for args in itertools.islice(items, count):
+            for args in itertools.islice(calls, count):
+                if is_chunked:
+                    receiver.note_chunk(len(args[0]))
                 submission.add(args, {})
             submission.flush()
             receiver.expect(submission.count)
@@ -240,7 +249,10 @@ class Executor(concurrent.futures.Executor):
                             raise ready.pop()[1]
                         if buffersize:
                             submit(1)
-                        yield ready.pop()[1]
+                        if is_chunked:
+                            yield from ready.pop()[1]
+                        else:
+                            yield ready.pop()[1]
             finally:
                 abandon()
 

@@ -13,13 +13,14 @@ import weakref
 from collections import ChainMap
 from collections.abc import Callable, Iterable
 from pathlib import Path, PosixPath, WindowsPath
-from types import CodeType, FunctionType
+from types import CodeType, FunctionType, SimpleNamespace
 from typing import Any
 
 import cloudpickle
 
 from . import _annotations, _arrays, _lazy_imports
 from ._attributes import reduce_marker
+from ._protocol import Bytes
 
 #: The client's classes that are pickled by value, by their tokens. In a worker, its copies of them.
 classes: weakref.WeakValueDictionary[int, type] = weakref.WeakValueDictionary()
@@ -190,12 +191,23 @@ def reduce_function(reduced: tuple[Any, ...], namespace: object) -> tuple[tuple[
     return (make, (code, namespace, *rest), (attributes, slots | {"__globals__": {}}), *others), slots["__globals__"]
 
 
-def dumps(value: object, pickler: type[Pickler] = Pickler) -> bytes:
+def dumps(value: object) -> bytes:
+    return b"".join(dump_parts(value, Pickler))
+
+
+def dump_parts(value: object, pickler: type[Pickler]) -> list[Bytes]:
+    """The pickle in parts, of which the large ones are the value's own memory."""
     if are_plain([value]):
-        return pickle.dumps(value, pickle.HIGHEST_PROTOCOL)
-    file = io.BytesIO()
-    pickler(file).dump(value)
-    return file.getvalue()
+        return [pickle.dumps(value, pickle.HIGHEST_PROTOCOL)]
+    parts: list[Bytes] = []
+
+    def write(data: Any) -> None:
+        # An object may change its memory while the rest is pickled, as one does that reads each of its parts into the same buffer.
+        raw = pickle.PickleBuffer(data).raw()
+        parts.append(data if type(data) is bytes else raw if _arrays.is_array(value) else bytes(raw))
+
+    pickler(SimpleNamespace(write=write)).dump(value)
+    return parts
 
 
 class _Unpickler(pickle.Unpickler):
@@ -203,7 +215,7 @@ class _Unpickler(pickle.Unpickler):
         return stand_in
 
 
-def load_parts(data: bytes, count: int) -> list[Any]:
+def load_parts(data: bytes, count: int, buffers: Iterable[bytearray | memoryview] = ()) -> list[Any]:
     """Unpickles `count` values that were pickled one after another, with one memo."""
-    unpickler = _Unpickler(io.BytesIO(data))
+    unpickler = _Unpickler(io.BytesIO(data), buffers=buffers)
     return [unpickler.load() for _ in range(count)]

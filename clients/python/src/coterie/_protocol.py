@@ -11,7 +11,7 @@ import io
 import os
 import pickle
 import struct
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from importlib.machinery import EXTENSION_SUFFIXES
 from typing import Any, NamedTuple, cast
 
@@ -26,7 +26,6 @@ SITE = f"{DIRECTORY}/site"
 PREFIX = f"{DIRECTORY}/prefix"
 INTERPRETER = f"{PREFIX}/start-python"
 VALUES = f"{DIRECTORY}/values"
-CACHE = f"{DIRECTORY}/cache"
 #: A shell expression for the folder of the shipped files. With `here`, that is not the working directory.
 FILES = '"${COTERIE_FILES:-.}"'
 LEAF = f"exec sh {FILES}/{DIRECTORY}/worker"
@@ -41,8 +40,10 @@ UNFIT_EXIT = 75
 #: Begins the reason if the node has no Python of the client's version.
 NO_PYTHON = "this client runs"
 
-#: The most bytes of calls or outcomes in one shard of a stream leaf. Its limit of 64 MiB also has to hold printed text.
+#: The most bytes of calls or outcomes in one frame of a stream leaf. Its limit of 64 MiB also has to hold printed text.
 STREAM_BYTES = 56 << 20
+#: The most bytes of outcomes and files in a reply that is written in pieces. A result's limit of 4 GiB also has to hold printed text.
+REPLY_BYTES = (4 << 30) - (16 << 20)
 #: How much of a batch's standard output, and of its standard error, is kept.
 PRINTED_BYTES = 1 << 20
 #: Further log records of a batch go to its standard error.
@@ -53,8 +54,25 @@ SLOW_SECONDS = 1.0
 FRAME = struct.Struct(">I")
 _OUTCOME = struct.Struct(">BdQ")
 
+Bytes = bytes | memoryview
+
+
+class OutOfBand(NamedTuple):
+    """Stands for a value that is the next buffer of a pickle, such as the memory of an array."""
+
+    digest: str
+
+
+class Location(NamedTuple):
+    """Where a value is in a pack: see `_delivery`."""
+
+    pack: str
+    offset: int
+    size: int
+
+
 #: A pickle as a worker gets it: whole, or in pieces of which the large ones are digests.
-Received = bytes | tuple[bytes | str, ...]
+Received = bytes | tuple[bytes | str | OutOfBand, ...]
 
 
 class Platform(NamedTuple):
@@ -153,9 +171,10 @@ class Batch(NamedTuple):
     call_timeout: float | None
     #: The most bytes of outcomes that the reply can hold.
     room: int
-    #: Large values by digest, and those of them that later batches may need.
-    values: dict[str, bytes] = {}
-    shared: Sequence[str] = ()
+    #: Large values by digest, except those among the job's files.
+    values: Mapping[str, bytes | Location] = {}
+    #: The file of each pack. The worker fills this in for its child.
+    paths: dict[str, str] = {}
     #: Installed top-level modules that the worker must have before a call starts.
     modules: Sequence[str] = ()
     #: Numbers the forecast that the calls are quick, on which the batch was sent ahead. A worker that has met a slow call in such a
@@ -178,17 +197,27 @@ class Kind(enum.IntEnum):
     TIMED_OUT = 3  # nothing
     TOO_LARGE = 4  # nothing
     NEEDS_PACKAGES = 5  # a pickled `Needs`
-    NEEDS_VALUES = 6  # the digest of a missing value
+    NEEDS_VALUES = 6  # as text: the name of a missing pack, a space, and the reason
     TOO_MANY_FILES = 7  # nothing: the files of the whole batch do not fit
 
 
 class Outcome(NamedTuple):
     kind: int
     seconds: float
-    payload: bytes
+    payload: Bytes
+
+    @property
+    def text(self) -> str:
+        return str(self.payload, "utf-8", "replace")
 
     def encode(self) -> bytes:
-        return _OUTCOME.pack(self.kind, self.seconds, len(self.payload)) + self.payload
+        return b"".join(encode_outcome(self.kind, self.seconds, [self.payload]))
+
+
+def encode_outcome(kind: int, seconds: float, payload: Sequence[Bytes]) -> list[Bytes]:
+    """Copies the parts of a payload only if it has one, and that is small."""
+    head = _OUTCOME.pack(kind, seconds, sum(map(len, payload)))
+    return [head + payload[0]] if len(payload) == 1 and len(payload[0]) <= PRINTED_BYTES else [head, *payload]
 
 
 class Raised(NamedTuple):
@@ -250,7 +279,7 @@ class Reply(NamedTuple):
     """A worker's answer to a batch. Durable jobs store replies, and other releases read them: see `encode_stored`."""
 
     #: The encoded outcomes of the first calls of the batch. The others have not started.
-    outcomes: bytes
+    outcomes: Bytes
     stdout: bytes
     stderr: bytes
     records: bytes
@@ -265,6 +294,16 @@ class Reply(NamedTuple):
 
 def encode(message: Batch | Needs | News | Raised | Reply | Start) -> bytes:
     return pickle.dumps(message, pickle.HIGHEST_PROTOCOL)
+
+
+def encode_reply(reply: Reply) -> list[Bytes]:
+    """For an executor. The outcomes follow the pickle, so that neither side copies a large result."""
+    return [encode(reply._replace(outcomes=b"")), reply.outcomes]
+
+
+def decode_reply(data: bytes) -> Reply:
+    reply: Reply = pickle.load(file := io.BytesIO(data))
+    return reply._replace(outcomes=memoryview(data)[file.tell() :])
 
 
 class Deferred:
@@ -291,7 +330,7 @@ def decode_stored(data: bytes) -> Reply:
     return reply._replace(news=reply.news._replace(**{name: later[name] for name in later.keys() & News._fields}))
 
 
-def decode_outcomes(data: bytes) -> list[Outcome]:
+def decode_outcomes(data: Bytes) -> list[Outcome]:
     """Ignores an incomplete outcome at the end, which a killed process may leave."""
     outcomes, start = [], 0
     while start + _OUTCOME.size <= len(data):

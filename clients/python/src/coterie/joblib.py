@@ -20,10 +20,10 @@ from typing import Any
 import joblib
 from joblib.parallel import BatchedCalls, ParallelBackendBase
 
-from ._arrays import is_shared_by_joblib
 from ._executor import Executor
 from ._joblib_growth import growing
 from ._pools._batching import TimedFuture, next_size
+from ._shipping._loop_arrays import LoopArrays
 from ._spare import Spare
 
 #: What `n_jobs=-1` means to code that asks before any worker has started.
@@ -47,6 +47,7 @@ class CoterieBackend(ParallelBackendBase):  # type: ignore[misc]
         #: How many parallel loops use the executor.
         self._loops = 0
         self._has_failed = False
+        self._arrays = LoopArrays(None)
         self._futures: set[Future[Any]] = set()
         self._lock = threading.Lock()
         #: Several threads may run loops on one backend, and `parallel` is only the latest of these.
@@ -64,11 +65,13 @@ class CoterieBackend(ParallelBackendBase):  # type: ignore[misc]
         parallel: object = None,
         initializer: Callable[..., object] | None = None,
         initargs: Iterable[object] = (),
+        max_nbytes: int | None = None,
         **_: object,
     ) -> int:
         if self.effective_n_jobs(n_jobs) == 1:
             return 1
         self.parallel = self._thread.parallel = parallel
+        self._arrays = LoopArrays(max_nbytes)
         with self._lock:
             start: dict[str, Any] = {"initializer": initializer, "initargs": initargs} if initializer else {}
             if self._pool is None:
@@ -87,6 +90,12 @@ class CoterieBackend(ParallelBackendBase):  # type: ignore[misc]
             raise
         return self.effective_n_jobs(n_jobs)
 
+    def start_call(self) -> None:
+        """The program may have changed its arrays since the last loop."""
+        self._arrays.clear()
+
+    stop_call = start_call
+
     def compute_batch_size(self) -> int:
         """Sizes batches by their time on the worker. joblib uses the round trip, which would end batching just when that is slow."""
         return self._batch_size
@@ -99,7 +108,7 @@ class CoterieBackend(ParallelBackendBase):  # type: ignore[misc]
     def submit(self, func: BatchedCalls, callback: Callable[[Future[Any]], object] | None = None) -> Future[Any]:
         if (executor := self._pool) is None:
             raise RuntimeError("the parallel loop has ended")
-        future: Future[Any] = executor._submit(func, (), {}, is_shared_by_joblib)
+        future: Future[Any] = executor._submit(func, (), {}, self._arrays)
         self._futures.add(future)
         future.add_done_callback(functools.partial(self._observe, len(func)))
         if callback:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 from collections.abc import Iterator
 from typing import Any
@@ -17,15 +18,16 @@ class RecordReader:
         self._chunks, self._rest = chunks, memoryview(b"")
 
     def read(self, size: int) -> bytes:
-        parts = []
-        while size > 0:
-            if not self._rest:
-                self._rest = memoryview(next(self._chunks, b""))
-            if not self._rest:
+        if size <= len(self._rest):
+            data, self._rest = bytes(self._rest[:size]), self._rest[size:]
+            return data
+        # The chunks of a large result are freed as they are copied, and their memory is used again.
+        whole = io.BytesIO(bytes(size))
+        while (missing := size - whole.tell()) > 0:
+            if self.is_at_end():
                 raise CoterieError("unavailable", "the result stream ended early")
-            parts.append(self._rest[:size])
-            self._rest, size = self._rest[size:], size - len(parts[-1])
-        return b"".join(parts)
+            self._rest = self._rest[whole.write(self._rest[:missing]) :]
+        return whole.getvalue()
 
     def is_at_end(self) -> bool:
         self._rest = self._rest or memoryview(next(self._chunks, b""))

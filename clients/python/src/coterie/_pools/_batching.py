@@ -6,7 +6,7 @@ import bisect
 import contextlib
 import itertools
 from collections import deque
-from collections.abc import Hashable
+from collections.abc import Hashable, Sequence
 from concurrent.futures import CancelledError, Future, InvalidStateError
 from dataclasses import dataclass, replace
 from typing import Any, Protocol, TypeVar
@@ -14,6 +14,7 @@ from typing import Any, Protocol, TypeVar
 from .._protocol import SLOW_SECONDS
 from .._shipping._modules import Code
 from .._state._values import Part, Value, total_size
+from ._delivery import Pack
 
 T = TypeVar("T")
 #: Whether a call has succeeded, and its value or exception.
@@ -89,12 +90,12 @@ class Group:
     was_sent: bool = False
     #: Each call gets a batch of its own.
     is_alone: bool = False
-    has_large_result: bool = False
-    #: A worker did not have the values.
-    lacks_values: bool = False
-    #: The `Batch.forecast` and `Batch.ticket` of the last batch that started with this group.
+    #: How often a worker could not get the values.
+    misses: int = 0
+    #: The `Batch.forecast`, the `Batch.ticket` and the packs of the last batch that started with this group.
     forecast: int | None = None
     ticket: int = 0
+    packs: Sequence[Pack] = ()
     #: How long the client took to pickle large values again for the first call. None if the calls repeat no such value.
     copy_seconds: float | None = None
 

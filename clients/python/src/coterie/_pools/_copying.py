@@ -14,7 +14,7 @@ from .._pickling import Pickler
 from .._protocol import News, Outcome
 from .._replies._notices import advise
 from .._shipping._packing import PackedFunction
-from .._state._values import Part, Pieces, Value, total_size
+from .._state._values import Part, total_size, values_in
 from ._batching import Group
 
 #: The warning needs this many calls, and copies that have taken this long in all and this many times as long as the calls.
@@ -28,7 +28,7 @@ _SEARCHED_ITEMS = 8
 
 def _repeated(*parts: Part) -> tuple[int, float]:
     """The bytes of the parts that other calls have too, and their share of all."""
-    values = [item for part in parts if isinstance(part, Pieces) for item in part.items if isinstance(item, Value)]
+    values = values_in(*parts)
     size = total_size(value for value in values if value.is_shared)
     return size, size and size / (total_size(values) + sum(map(len, parts)))
 
@@ -105,7 +105,7 @@ class Copying:
             remedy = "submit the calls with one map(), or use it in an initializer=, whose workers keep it and miss your later edits"
         else:
             value = f"{_name_of_largest(_contents(carried), vars(sys.modules['__main__']).copy())} in the callable or its arguments"
-            remedy = "let an initializer= store it in a global, or let each call take many items"
+            remedy = "let an initializer= store it in a global, or let each call take many items, as with chunksize="
         if len(self._tallies) >= _REMEMBERED_FUNCTIONS:
             self._tallies.clear()
         self._tallies[group.key] = _Tally(f"{value} is copied for each call: {remedy}")

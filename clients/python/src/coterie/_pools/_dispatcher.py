@@ -8,7 +8,7 @@ import os
 import pickle
 import threading
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import CancelledError
 from typing import Any
 
@@ -21,7 +21,7 @@ from .._files._written import Output
 from .._jobs._job import Job
 from .._jobs._nodes import LeftOut, leaf_nodes
 from .._jobs._waits import log_idle_workers
-from .._protocol import FRAME, STREAM_BYTES, Batch, Kind, Needs, Outcome, Reply, decode_outcomes, encode
+from .._protocol import REPLY_BYTES, Batch, Kind, Needs, Outcome, Reply, decode_outcomes, decode_reply, encode
 from .._replies import _outcomes
 from .._replies._notices import Notices
 from .._replies._printing import Printer, without_pieces
@@ -32,16 +32,18 @@ from .._shipping._layers import Layer
 from .._shipping._modules import Code
 from .._shipping._options import WorkerOptions
 from .._shipping._packages import Selection
-from .._state._values import Delivery, Value, total_size
+from .._state._values import total_size
 from .._worker import _pids
 from ._batching import BATCHES_PER_WORKER, BYTES_PER_SECOND, MAX_BYTES, Backlog, Group, TimedFuture, fail, target_seconds
 from ._copying import Copying
+from ._delivery import Delivery, Pack
 from ._lane import RESULT_THREAD, Lane
 
 #: No further batch is put together while so much waits for its upload.
 _UNSENT_BYTES = 32 << 20
-#: What a frame's length can express, less room for the rest of the message.
-MAX_CALL_BYTES = (4 << 30) - (8 << 20)
+#: Calls fail once their values have been sent this often in vain.
+_MOST_MISSES = 4
+_Matched = tuple[list[tuple[Group, list[Outcome]]], list[Group], list[tuple[Group, CoterieError]]]
 
 
 class Dispatcher:
@@ -67,8 +69,8 @@ class Dispatcher:
         self.allows_direct = options.get("copies") is None and output is None and not options.get("here")
         self.printer, self.notices, self.copying = Printer(), Notices(), Copying()
         self._missed_edits = MissedEdits(environment.data_stamps, output.has_written if output else lambda _: False)
-        #: Node selectors for jobs that had to move because their nodes cannot run calls. The key is `Lane.is_single`.
-        self._selectors: dict[bool, dict[str, str]] = {}
+        #: The node selector of a job that had to move because its nodes cannot run calls.
+        self._selector: dict[str, str] | None = None
         #: Receives the answer to a batch without calls, which asks what packages a node lacks.
         self._probe: TimedFuture[None] | None = None
         self.lock = threading.RLock()
@@ -89,6 +91,8 @@ class Dispatcher:
         self._images: set[str] = set()
         self._has_named_idle = False
         self.loop = 0
+        #: The name of the last submitted function, after which the next job is named.
+        self.title: str = ""
         #: A forked child must leave the jobs alone, because they are its parent's.
         self.process = os.getpid()
         self.has_replies = self.is_shut_down = self.is_terminated = False
@@ -112,7 +116,7 @@ class Dispatcher:
             if is_first and total_size(groups[0].values) > MAX_BYTES and self._packages.may_be_missing():
                 # Asks for missing packages first. Otherwise the large values would be uploaded again for the job that has them.
                 self._probe = TimedFuture()
-                self._backlog.add([Group(self._probe, None, b"", [b""], code=code, is_alone=True, has_large_result=True)])
+                self._backlog.add([Group(self._probe, None, b"", [b""], code=code, is_alone=True)])
             self._backlog.add(groups)
         self._dispatch()
 
@@ -187,9 +191,8 @@ class Dispatcher:
         return load < BATCHES_PER_WORKER * self.workers and sum(lane.unsent_bytes for lane in self._lanes) < _UNSENT_BYTES
 
     def _send(self, groups: list[Group]) -> None:
-        values = list(dict.fromkeys(value for group in groups for value in group.values))
-        lane = self._lane_for(groups[0], values)
-        attached = lane.delivery.attach(values, self.workers, was_missed=any(group.lacks_values for group in groups))
+        lane = self._lane_for(groups[0].code)
+        values, groups[0].packs = lane.delivery.place(list(dict.fromkeys(value for group in groups for value in group.values)))
         forecast = groups[0].forecast = self._backlog.forecast(groups[0])
         groups[0].ticket = _pids.tickets.take(self.workers)
         calls = [(group.definitions, group.function, arguments) for group in groups for arguments in group.arguments]
@@ -197,40 +200,33 @@ class Dispatcher:
             calls=[] if groups[0].receiver is self._probe else calls,
             budget=3 * target_seconds(groups[0]),
             call_timeout=self.call_timeout,
-            room=MAX_CALL_BYTES if lane.is_single else STREAM_BYTES,
-            values={value.digest: value.read() for value in attached},
-            shared=[value.digest for value in attached if value.is_shared],
+            room=REPLY_BYTES,
+            values=values,
             modules=self._packages.needed,
             forecast=forecast,
             ticket=groups[0].ticket,
             loop=self.loop,
-            # A job of its own would begin the initializer again.
-            may_return=self._may_have_others and not lane.is_single,
+            may_return=self._may_have_others,
         )
         lane.send(groups, encode(batch), forecast is not None, self.workers)
 
-    def _lane_for(self, group: Group, values: list[Value]) -> Lane:
-        """Finds or starts the job for a batch, given its first group, the only one that can be large, and the values of all its calls."""
-        code, selection = group.code, self._packages.selection()
+    def _lane_for(self, code: Code | None) -> Lane:
+        """Finds or starts the job for calls with this version of the user's modules."""
         assert code is not None
-        lane = next((lane for lane in self._lanes if lane.is_open), None)
-        lacking = lane.delivery.lacking(group.values) if lane else group.values
-        is_single = group.has_large_result or group.size + total_size(value for value in lacking if not value.is_shared) > STREAM_BYTES
-        if not is_single:
-            # A job's files are fixed, so new modules and packages need a new job, and so do values that no batch can hold.
-            if lane and code is self._code and selection is self._selection and group.size + total_size(lacking) <= STREAM_BYTES:
-                return lane
-            self._code, self._selection = code, selection
-            if lane:
-                lane.close()
-                values = values + [value for value in self.store.in_use(lane.delivery.shipped) if value.is_shared]
+        selection, lane = self._packages.selection(), next((lane for lane in self._lanes if lane.is_open), None)
+        # A job's files are fixed, so new modules and packages need a new job.
+        if lane and code is self._code and selection is self._selection:
+            return lane
+        self._code, self._selection = code, selection
+        if lane:
+            lane.close()
 
         def files() -> tuple[Tree, list[Layer]]:
-            tree = self._environment.tree(code, selection, values)
+            tree = self._environment.tree(code, selection, ())
             return self._output.folders(tree) | tree if self._output else tree, self._environment.layers(selection, tree)
 
-        options = self._environment.fields | {"nodeSelector": self._selectors.get(is_single, self._on or None)}
-        lane = Lane(self, options, files, Delivery(values), is_single)
+        options = self._environment.fields | {"nodeSelector": self._selector or self._on or None}
+        lane = Lane(self, options, files, Delivery(self._lanes[-1].delivery if self._lanes else None))
         self._lanes.append(lane)
         return lane
 
@@ -240,7 +236,7 @@ class Dispatcher:
         self._note_image(status.get("workerImage"))
         self._has_named_idle = self._has_named_idle or log_idle_workers(status)
         self._left_out.learn(job._transport, job._path, status)
-        if not self._ship_interpreter(status) and not lane.is_single:
+        if not self._ship_interpreter(status):
             self.workers = max(1, status["parallel"] - sum(node in self._left_out.reasons for node in leaf_nodes(status)))
             self._dispatch()
 
@@ -261,7 +257,7 @@ class Dispatcher:
             self._packages.ship(None, is_generous=False)
             self._packages.remember(has_worked=True)
             self._left_out = LeftOut()
-            self._selectors = {}
+            self._selector = None
             self._outdated = self._lanes.copy()
             for lane in self._lanes:
                 lane.stop(None)
@@ -272,16 +268,16 @@ class Dispatcher:
         if groups[0].receiver is self._probe:
             return self._on_probe(result)
         if not result.ok and lane in self._outdated:
-            return self._on_unanswered(groups, None, lane.is_single)
+            return self._on_unanswered(groups, None)
         if not result.ok:
             is_unfit = self._left_out.note(result.node, result.stderr)
             return self._on_unfit(lane, groups, result) if is_unfit else self._on_lost(groups, result)
-        reply: Reply = pickle.loads(memoryview(result.output)[FRAME.size if lane.is_single else 0 :])
+        reply = decode_reply(result.output)
         self.has_replies = True
         if not reply.news.has_used_ticket:
             _pids.tickets.give_back(groups[0].ticket)
         outcomes = decode_outcomes(reply.outcomes)
-        answered, again = self._match(lane, groups, outcomes)
+        answered, again, failed = self._match(lane, groups, outcomes)
         times: defaultdict[object, list[float]] = defaultdict(list)
         for group, own in answered:
             times[group.key] += [outcome.seconds for outcome in own]
@@ -292,16 +288,18 @@ class Dispatcher:
             if self._backlog.revise(groups[0].forecast, [outcome.seconds for outcome in outcomes]):
                 # Each batch that was sent ahead may occupy a worker now.
                 for each in self._lanes:
-                    each.loads = dict.fromkeys(each.loads, 1 if each.is_single else BATCHES_PER_WORKER)
+                    each.loads = dict.fromkeys(each.loads, BATCHES_PER_WORKER)
             self._backlog.put_back(again)
             groups[:] = [group for group, _ in reversed(answered)]
             edits = self._missed_edits.notes(self._is_idle())
+        for group, error in failed:
+            fail([group], error)
         try:
             with self.notices.keeping():
                 self.copying.note_reply(answered, reply.news)
                 self._take_side_effects(reply, result, edits)
-        except (OSError, CoterieError) as error:
-            return fail(groups[::-1], error)
+        except (OSError, CoterieError) as problem:
+            return fail(groups[::-1], problem)
         for group, own in answered:
             if isinstance(group.receiver, TimedFuture):
                 group.receiver.cost = group.cost(own[0].seconds, len(own[0].payload))
@@ -318,9 +316,9 @@ class Dispatcher:
             _outcomes.show_notes(self._output.write(reply.files, reply.worker), self._warned)
             self._output.check()
 
-    def _match(self, lane: Lane, groups: list[Group], outcomes: list[Outcome]) -> tuple[list[tuple[Group, list[Outcome]]], list[Group]]:
-        """Divides a batch into the calls that have ended, with their outcomes, and those that must be sent again."""
-        answered, again, rest = [], [], iter(outcomes)
+    def _match(self, lane: Lane, groups: list[Group], outcomes: list[Outcome]) -> _Matched:
+        """Divides a batch into the calls that have ended, those that must be sent again, and those that cannot get their values."""
+        answered, again, failed, rest = [], [], [], iter(outcomes)
         for group in groups:
             end = 0
             for kind, run in itertools.groupby(itertools.islice(rest, len(group.arguments)), operator.attrgetter("kind")):
@@ -329,26 +327,41 @@ class Dispatcher:
                 if kind == Kind.NEEDS_PACKAGES:
                     self._on_needs(pickle.loads(own[0].payload))
                 elif kind == Kind.NEEDS_VALUES:
-                    part.lacks_values = True
-                    if own[0].payload.decode() in lane.delivery.shipped:  # A call has removed the job's file.
-                        with self.lock:
-                            lane.close()
+                    if error := self._on_miss(lane, part, groups[0].packs, own[0]):
+                        failed.append((part, error))
+                        continue
                 elif kind == Kind.TOO_MANY_FILES:
                     part.is_alone = True
-                elif kind == Kind.TOO_LARGE and not lane.is_single:
-                    part.is_alone = part.has_large_result = True
                 else:
                     answered.append((part, own))
                     continue
                 again.append(part)
             if end < len(group.arguments):
                 again.append(group.part(end))
-        return answered, again
+        return answered, again, failed
+
+    def _on_miss(self, lane: Lane, group: Group, packs: Sequence[Pack], outcome: Outcome) -> CoterieError | None:
+        """Takes calls whose worker lacked a pack of their batch. Returns an error if sending them again would not help."""
+        name, _, reason = outcome.text.partition(" ")
+        pack = next((pack for pack in packs if pack.name == name), None)
+        with self.lock:
+            for each in [pack] if pack else packs:
+                lane.delivery.forget(each)
+            if pack and pack.error and pack.error.code == "tooLarge" and lane.frees_room():
+                return None
+        if pack and not any(value.digest in pack.offsets for value in group.values):
+            return None
+        group.misses += 1
+        if group.misses < _MOST_MISSES:
+            return None
+        if pack and pack.error:
+            return CoterieError(pack.error.code, f"the cluster cannot take the call's data: {pack.error.message}", pack.error.hint)
+        return CoterieError("failed", f"workers cannot get the call's data: {reason}")
 
     def _on_probe(self, result: ShardResult) -> None:
         """Ships the packages that the worker lacks. A failed probe is ignored, because the calls will show the reason."""
         assert self._probe
-        for outcome in decode_outcomes(pickle.loads(result.output[FRAME.size :]).outcomes) if result.ok else ():
+        for outcome in decode_outcomes(decode_reply(result.output).outcomes) if result.ok else ():
             self._on_needs(pickle.loads(outcome.payload))
         self._probe.set_result(None)
 
@@ -366,16 +379,16 @@ class Dispatcher:
         """Handles a batch whose attempts were all on nodes that cannot run it: tries again, on another node if necessary."""
         assert lane.job
         self._left_out.learn(lane.job._transport, lane.job._path, status := lane.job.status())
-        is_current = lane.options["nodeSelector"] == self._selectors.get(lane.is_single, self._on or None)
+        is_current = lane.options["nodeSelector"] == (self._selector or self._on or None)
         if not self._ship_interpreter(status) and is_current and self._left_out.reasons.keys() >= set(leaf_nodes(status)):
             selector = self._left_out.elsewhere(lane.job._transport, self._on)
             with self.lock:
                 if selector is None:
-                    self._left_out, self._selectors = LeftOut(), {}  # The next call tries all nodes again.
+                    self._left_out, self._selector = LeftOut(), None  # The next call tries all nodes again.
                     self._packages.remember(has_worked=False)
                     failure = {"shard": None, "error": "no node can run the calls", "node": result.node, "stderr": result.stderr}
                     raise JobFailed(status | {"state": "failed", "failures": [failure]})
-                self._selectors[lane.is_single] = selector
+                self._selector = selector
                 lane.stop(None)
         with self.lock:
             self._backlog.put_back(groups)
@@ -390,12 +403,12 @@ class Dispatcher:
         with self.lock:
             self._backlog.put_back(groups)
 
-    def _on_unanswered(self, groups: list[Group], error: BaseException | None, is_single: bool) -> None:
+    def _on_unanswered(self, groups: list[Group], error: BaseException | None) -> None:
         """Takes the calls of a job that has ended. Without an error, they are sent again."""
         with self.lock:
             if error is None and not (groups and groups[0].receiver is self._probe):
                 return self._backlog.put_back(groups)
-            if groups and not is_single:
+            if groups:
                 groups += self._backlog.take_all()
         fail(groups, error or CancelledError())
 

@@ -11,22 +11,22 @@ import dataclasses
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from .._connection._wait_limit import GaveUp
 from .._errors import CoterieError, JobFailed, log
-from .._files._archive import Content, Tree
+from .._files._archive import Tree
 from .._jobs._feeding import KEEPALIVE_SECONDS, FedJob, discard, is_abandoned
 from .._jobs._job import Job, job_path
 from .._jobs._result_stream import ResultStream
 from .._limits import SHARDS
-from .._protocol import DIRECTORY, FILES, FRAME, LEAF, STREAM_BYTES
+from .._protocol import FRAME, LEAF, STREAM_BYTES
 from .._replies._printing import RELAY_SECONDS
 from .._results import ShardResult
 from .._shipping._layers import Layer, opening_with
-from .._state._values import Delivery
-from . import _direct
+from . import _direct, _pack_upload
 from ._batching import BATCHES_PER_WORKER, Group
+from ._delivery import Delivery, Pack
 from ._follower import follow
 
 if TYPE_CHECKING:
@@ -44,6 +44,16 @@ _UPKEEP_SECONDS = 1.5
 _QUIET_SECONDS = 5.0
 #: The shortest and longest pause before another channel is opened.
 _CHANNEL_PAUSES = 0.1, 10.0
+
+
+class _Turn(NamedTuple):
+    """What is to be sent next, in this order. Without any of it, a keepalive is due."""
+
+    packs: list[Pack]
+    channel: str | None
+    #: The frames of direct batches by their numbers, and those of stored ones.
+    direct: dict[int, bytes]
+    stored: list[bytes]
 
 
 def _fitting(frames: list[bytes], limit: int) -> int:
@@ -65,19 +75,14 @@ def _resuming(job: FedJob, stream: ResultStream) -> Iterator[ShardResult | None]
 
 
 class Lane:
-    """The caller holds the dispatcher's lock for every method and attribute without an underscore. The lane calls back without it.
+    """The caller holds the dispatcher's lock for every method and attribute without an underscore. The lane calls back without it."""
 
-    A lane with `is_single` runs one batch that is too large for a stream leaf: it is shipped as a file, to an ordinary leaf.
-    """
-
-    def __init__(
-        self, owner: Dispatcher, options: Mapping[str, object], files: Callable[[], _Files], delivery: Delivery, is_single: bool
-    ) -> None:
+    def __init__(self, owner: Dispatcher, options: Mapping[str, object], files: Callable[[], _Files], delivery: Delivery) -> None:
         self._owner, self._transport = owner, owner.transport.patient()
-        self.options, self.delivery, self.is_single = options, delivery, is_single
-        #: The function that lists the job's files. It is dropped after use, which frees the values that it holds.
-        self._files = [files]
+        self.options, self.delivery = options, delivery
+        self._files = files
         self._changed = threading.Condition(owner.lock)
+        self._inherited = delivery.take_unsent()
         self._outbox: list[bytes] = []
         self._count = self._stored_count = self._requests = 0
         #: The id of the open channel for direct batches.
@@ -103,11 +108,12 @@ class Lane:
         #: How much of a worker's `BATCHES_PER_WORKER` each unanswered batch takes up.
         self.loads: dict[int, int] = {}
         self._sent_at: dict[int, float] = {}
-        self.unsent_bytes = 0
+        #: The bytes of the stored batches that are still to be sent, and of the packs that are being sent.
+        self._unsent_bytes = 0
         self._has_opened, self._has_ended = threading.Event(), threading.Event()
         # All threads start now, because none can start while the interpreter exits and waits for the last calls.
         threading.Thread(target=self._read, name=RESULT_THREAD, daemon=True).start()
-        if owner.allows_direct and not is_single:
+        if owner.allows_direct:
             threading.Thread(target=self._read_direct, name=RESULT_THREAD, daemon=True).start()
         threading.Thread(target=self._follow, name="coterie-output", daemon=True).start()
         threading.Thread(target=self._run, name="coterie-batches", daemon=True).start()
@@ -115,6 +121,10 @@ class Lane:
     @property
     def is_busy(self) -> bool:
         return bool(self.unanswered) or self._is_delivering
+
+    @property
+    def unsent_bytes(self) -> int:
+        return 0 if self._is_stopped else self._unsent_bytes + self.delivery.unsent_bytes
 
     def send(self, groups: list[Group], batch: bytes, is_quick: bool, workers: int) -> None:
         assert self.is_open
@@ -131,16 +141,15 @@ class Lane:
             self._store_held()
             key = self._store(frame)
         self.unanswered[key] = groups
-        # A job of its own takes none of the workers, and does not tell how many there are.
-        self.loads[key] = 1 if self.is_single or is_quick else BATCHES_PER_WORKER
+        self.loads[key] = 1 if is_quick else BATCHES_PER_WORKER
         self._sent_at[key] = time.monotonic()
         self._count += 1
-        self.is_open = not self.is_single and self._count < MAX_SHARDS
+        self.is_open = self._count < MAX_SHARDS
         self._changed.notify()
 
     def _store(self, frame: bytes) -> int:
         """Queues a batch to be sent as a stored shard, and returns the shard's number."""
-        self.unsent_bytes += len(frame)
+        self._unsent_bytes += len(frame)
         self._outbox.append(frame)
         self._stored_count += 1
         return self._stored_count - 1
@@ -198,9 +207,9 @@ class Lane:
         with self._changed:
             self._changed.wait_for(lambda: not self._is_delivering)
             unanswered = [group for groups in self.unanswered.values() for group in groups]
-            self.unanswered, self.loads, self.unsent_bytes = {}, {}, 0
+            self.unanswered, self.loads, self._unsent_bytes = {}, {}, 0
         try:
-            self._owner._on_unanswered(unanswered, self._error, self.is_single)
+            self._owner._on_unanswered(unanswered, self._error)
             is_unreachable = type(self._error) is CoterieError and self._error.code == "noCluster"
             if self.job and not is_unreachable:
                 if self._owner.uploading.locked():
@@ -211,30 +220,25 @@ class Lane:
             self._owner._on_end(self)
 
     def _send_batches(self) -> None:
-        options = {**self.options, "leaf": LEAF, "keep": "1h"}
-        tree, layers = self._files.pop()()
-        if self.is_single:
-            with self._changed:
-                tree[f"{DIRECTORY}/batch"] = Content(self._outbox.pop())
-            options |= {"leaf": f"{options['leaf']} <{FILES}/{DIRECTORY}/batch", "index": 1}
-        else:
-            options |= {"streamLeaf": True, "frames": True, "unordered": True}
-        with self._owner.uploading, opening_with(self._transport, options, tree, layers) as job:
-            if self.is_single:
-                job._transport.call("PUT", f"{job_path(job.id)}/input")
-        del tree, layers
+        options = {**self.options, "leaf": LEAF, "keep": "1h", "streamLeaf": True, "frames": True, "unordered": True}
+        with self._owner.uploading, opening_with(self._transport, options, *self._files()) as job:
+            # The job from which these come is deleted once the lock is free.
+            for pack in self._inherited:
+                self._send_pack(job, pack)
         self.job, path, sent = job, job_path(job.id), 0
         self._has_opened.set()
-        has_ended, fed_at = self.is_single, time.monotonic()
-        if self.is_single:
-            self._has_sent(self.unsent_bytes)
-        while (frames := self._next_frames()) is not None:
-            has_sent_direct = self._send_direct(path)
-            if has_ended or not frames and has_sent_direct and time.monotonic() - fed_at < KEEPALIVE_SECONDS:
-                continue
-            fed_at = time.monotonic()
+        has_ended, fed_at = False, time.monotonic()
+        while (turn := self._next_turn()) is not None:
             try:
-                if frames:
+                if turn.packs and not has_ended:
+                    if not sent:
+                        job._transport.call("POST", f"{path}/shards", query={"first": 0})  # Workers start during the upload.
+                    self._send_packs(job, turn.packs)
+                self._send_direct(path, turn)
+                if has_ended or not turn.stored and turn.direct and time.monotonic() - fed_at < KEEPALIVE_SECONDS:
+                    continue
+                fed_at = time.monotonic()
+                if frames := turn.stored:
                     with job.kept_alive() if sum(map(len, frames)) > _LONG_REQUEST_BYTES else contextlib.nullcontext():
                         job._transport.call("POST", f"{path}/shards", b"".join(frames), query={"first": sent})
                     if not sent:
@@ -248,30 +252,50 @@ class Lane:
                     raise
                 has_ended = True  # The other thread reads the last results, and learns the reason.
 
-    def _send_direct(self, path: str) -> bool:
-        """Sends the waiting direct batches, and returns whether there were any."""
-        with self._changed:
-            channel, numbers = self.channel, self._direct_outbox
-            self._direct_outbox = []
-            frames = [self._direct[number] for number in numbers]
-        sent = 0
-        while channel and sent < len(frames):
+    def _send_packs(self, job: FedJob, packs: list[Pack]) -> None:
+        with job.kept_alive():
+            for pack in packs:
+                with self._changed:
+                    surplus = self.delivery.take_surplus({each for groups in self.unanswered.values() for each in groups[0].packs})
+                _pack_upload.drop(job, surplus)
+                self._send_pack(job, pack)
+        self._has_sent(sum(pack.size for pack in packs))
+
+    def _send_pack(self, job: FedJob, pack: Pack) -> None:
+        """If the cluster does not take the pack, its batches are sent all the same, and their workers report the miss."""
+        try:
+            _pack_upload.send(job, pack)
+        except CoterieError as error:
+            if error.code == "noCluster" or error.code == "conflict" and job.status()["state"] != "running":
+                raise
+            with self._changed:
+                self.delivery.note_failure(pack, error)
+            if error.code == "tooLarge":
+                self._log_wait(job, [str(error)])
+        pack.values = []
+
+    def frees_room(self) -> bool:
+        """Whether batches have stored packs that can be dropped once they are answered."""
+        packs = (groups[0].packs for groups in self.unanswered.values())
+        return any(own and all(pack.receipts and not pack.error for pack in own) for own in packs)
+
+    def _send_direct(self, path: str, turn: _Turn) -> None:
+        numbers, frames, sent = list(turn.direct), list(turn.direct.values()), 0
+        while turn.channel and sent < len(frames):
             count = _fitting(frames[sent:], _direct.REQUEST_BYTES)
             try:
-                _direct.send(self._transport, path, channel, numbers[sent], frames[sent : sent + count])
+                _direct.send(self._transport, path, turn.channel, numbers[sent], frames[sent : sent + count])
             except CoterieError:
-                self._lose_channel(channel)
-                break
+                return self._lose_channel(turn.channel)
             sent += count
-        return bool(frames)
 
     def _has_sent(self, size: int) -> None:
         with self._changed:
-            self.unsent_bytes -= size
+            self._unsent_bytes -= size
         self._owner._dispatch()
 
-    def _next_frames(self) -> list[bytes] | None:
-        """Waits for batches to store. The list is empty if only direct ones wait or a keepalive is due, and None at the end."""
+    def _next_turn(self) -> _Turn | None:
+        """Waits for something to send. None at the end."""
 
         def is_finished() -> bool:
             return self._is_stopped or not self.is_open and not self.is_busy
@@ -287,7 +311,9 @@ class Lane:
             frames, self._outbox = self._outbox[:count], self._outbox[count:]
             self._requests += bool(frames)
             self.is_open = self.is_open and self._requests < _MAX_REQUESTS
-            return frames
+            direct, self._direct_outbox = {number: self._direct[number] for number in self._direct_outbox}, []
+            self._unsent_bytes += self.delivery.unsent_bytes
+            return _Turn(self.delivery.take_unsent(), self.channel, direct, frames)
 
     def _follow(self) -> None:
         def is_slow() -> bool:
@@ -386,6 +412,10 @@ class Lane:
         self._owner._on_status(self, job, status)
         reasons = status.get("waiting") or []
         self._waiting_since = (self._waiting_since or time.monotonic()) if reasons else None
-        if self._waiting_since and time.monotonic() - self._waiting_since > _QUIET_SECONDS and reasons != self._logged:
+        if self._waiting_since and time.monotonic() - self._waiting_since > _QUIET_SECONDS:
+            self._log_wait(job, reasons)
+
+    def _log_wait(self, job: Job, reasons: list[str]) -> None:
+        if reasons != self._logged:
             self._logged = reasons
             log.warning("coterie: job %s waits: %s", job.id, "; ".join(reasons))

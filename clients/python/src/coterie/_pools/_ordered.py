@@ -26,6 +26,9 @@ class OrderedResults:
         self._deadline = None if timeout is None else time.monotonic() + timeout
         self._bar, self._bar_lock = bar, threading.Lock()
         self._arrived: queue.SimpleQueue[tuple[int, list[Result]]] = queue.SimpleQueue()
+        #: For the bar, how many items each call has if the calls are chunks, and how many all have.
+        self._sizes: list[int] = []
+        self._items = 0
         self._early: dict[int, list[Result]] = {}
         self._is_abandoned, self._process = False, os.getpid()
 
@@ -35,13 +38,18 @@ class OrderedResults:
     def deliver(self, first: int, results: list[Result]) -> None:
         if self._bar is not None and not isinstance(results[0][1], concurrent.futures.CancelledError):
             with self._bar_lock:
-                self._bar.update(len(results))
+                self._bar.update(sum(self._sizes[first : first + len(results)]) or len(results))
         if not self._is_abandoned:
             self._arrived.put((first, results))
 
+    def note_chunk(self, size: int) -> None:
+        if self._bar is not None:
+            self._sizes.append(size)
+            self._items += size
+
     def expect(self, count: int) -> None:
         if self._bar is not None:
-            self._bar.total = max(self._bar.total or 0, count)
+            self._bar.total = max(self._bar.total or 0, count, self._items)
 
     def take(self, first: int) -> list[Result]:
         """Waits for the results of this call and of some that follow it."""

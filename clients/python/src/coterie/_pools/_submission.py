@@ -10,10 +10,12 @@ from typing import Any
 from .._shipping._packing import PackedFunction
 from .._state._values import total_size
 from ._batching import Group, Receiver, fail
-from ._dispatcher import MAX_CALL_BYTES, Dispatcher
+from ._dispatcher import Dispatcher
 
 #: Calls are collected for this long before they are handed over, so that a slow iterable does not keep the workers waiting.
 _COLLECT_SECONDS = 0.01
+#: A batch lists the values of its calls, and would not hold the list of a much larger one.
+_CALL_BYTES = 4 << 30
 
 
 def _cost_key(function: object) -> Hashable:
@@ -24,8 +26,10 @@ def _cost_key(function: object) -> Hashable:
 class Submission:
     """One thread adds calls, and any may flush them. `timed` is the function whose earlier calls tell how long these will take."""
 
-    def __init__(self, dispatcher: Dispatcher, timed: object, function: PackedFunction | Exception, receiver: Receiver) -> None:
-        self._dispatcher, self._key, self._function, self._receiver = dispatcher, _cost_key(timed), function, receiver
+    def __init__(
+        self, dispatcher: Dispatcher, timed: object, function: PackedFunction | Exception, receiver: Receiver, chunksize: int = 1
+    ) -> None:
+        self._dispatcher, self._key, self._function, self._receiver = dispatcher, (_cost_key(timed), chunksize), function, receiver
         self._timed = timed
         self._lock = threading.RLock()
         self._groups: list[Group] = []
@@ -61,7 +65,7 @@ class Submission:
 
     def _begin(self, group: Group) -> int:
         group.values = self._dispatcher.store.use(group.definitions, group.function, group.arguments[0])
-        if group.size + total_size(group.values) > MAX_CALL_BYTES:
+        if group.size + total_size(group.values) > _CALL_BYTES:
             raise ValueError("the pickled call exceeds 4 GiB: ship the data with files=")
         self._groups.append(group)
         # The store learns that a value is shared from its second use, and need not hear of further ones.

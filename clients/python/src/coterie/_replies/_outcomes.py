@@ -13,7 +13,7 @@ from typing import Any
 
 from .._errors import JobWarning, RemoteError, RemoteTraceback, VersionWarning, WorkerCrashed
 from .._files._distributions import installed
-from .._protocol import DIRECTORY, Kind, News, Outcome, Raised, Reply
+from .._protocol import DIRECTORY, Bytes, Kind, News, Outcome, Raised, Reply
 from . import _unshipped
 from ._notices import warn
 from ._printing import Printer
@@ -81,7 +81,7 @@ def check_files(discarded: str, node: str, remedy: str, warned: set[str], is_uns
         _warn_once("discarded files", f"{problem} ({remedy})", warned)
 
 
-def load(payload: bytes, node: str) -> object:
+def load(payload: Bytes, node: str) -> object:
     try:
         return pickle.loads(payload)
     except Exception as error:
@@ -102,9 +102,10 @@ def results(outcomes: list[Outcome], node: str, call_timeout: float | None, reme
         elif kind == Kind.TIMED_OUT:
             found.append((False, TimeoutError(f"the call ran on {node} for more than call_timeout={call_timeout} s, and was killed")))
         elif kind == Kind.TOO_LARGE:
-            found.append((False, ValueError("the pickled result and the files exceed 4 GiB: return less, or split the call")))
+            limit = "4 GiB, or 56 MiB below feature level 8"
+            found.append((False, ValueError(f"the pickled result and the files exceed {limit}: return less, or split the call")))
         else:
-            found.append((False, WorkerCrashed(payload.decode())))
+            found.append((False, WorkerCrashed(str(payload, "utf-8", "replace"))))
     return found
 
 

@@ -135,8 +135,8 @@ class Environment:
             **defaults,
             # With `up --like-ssh`, the login decides these.
             "COTERIE_DEFAULTS": " ".join(name for name in defaults if name not in env),
-            # A leaf that is busy with a long call must not hold batches that an idle leaf could run.
-            "COTERIE_STREAM_WINDOW": "1",
+            # A leaf that is busy with a long call must not hold batches that an idle leaf could run. It batches those of a map itself.
+            **({} if is_durable else {"COTERIE_STREAM_WINDOW": "1"}),
             **env,
         }
         #: The fields of the request that creates a job.

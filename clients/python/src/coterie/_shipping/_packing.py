@@ -30,6 +30,7 @@ from .._state._positions import Positions
 from .._state._references import References
 from .._state._values import Part, Store, Writer, flatten, join
 from ._changes import Inputs
+from ._loop_arrays import LoopArrays
 
 #: A placeholder for a part. It adds nothing to the memo that the parts share.
 _NOTHING = pickle.dumps((), pickle.HIGHEST_PROTOCOL)
@@ -252,7 +253,7 @@ class _PartPickler(Pickler):
         self._stand_ins: _stable.StandIns | None = _stable.StandIns(earlier._stand_ins if earlier else None) if packer.is_stable else None
         if stand_in := _with_names(packer, self._stand_ins) if is_windows() else self._stand_ins:
             self.persistent_id: Callable[[object], object] = stand_in
-        super().__init__(self._file)
+        super().__init__(self._file, buffer_callback=self._file.keeps_in_band)
 
     @property
     def paths(self) -> set[str]:
@@ -313,6 +314,8 @@ class _CallPickler(_PartPickler):
 
     def reducer_override(self, obj: Any) -> Any:
         if _arrays.is_array(obj):
+            if isinstance(self._sharing, LoopArrays) and (known := self._sharing.reduce(obj, self._file)):
+                return known
             is_shared = self._sharing and obj.flags.writeable and self._sharing(obj)
             return _arrays.reduce_protected(obj) if is_shared else _arrays.reduce_writable(obj)
         if self._packer.by_name:

@@ -32,6 +32,8 @@ _SINGLETONS = (type, FunctionType, ModuleType, logging.Logger, random.Random)
 _REGISTRY_BYTES = 1 << 20
 _Key = tuple[int, str]
 _Holder = dict[str, Any] | type
+#: Makes new memory for the buffers of a pickle.
+_Buffers = Callable[[], Iterable[bytearray | memoryview]]
 #: Warnings that the client has not been sent yet.
 notes: list[str] = []
 #: The attributes that `Setting`s have set in this worker: by full name, the object that has each, and the attribute's name.
@@ -253,7 +255,7 @@ def set_class_state(kind: type, state: tuple[Callable[..., object], tuple[dict[s
     setter(kind, own)
 
 
-def install(definitions: bytes) -> list[object]:
+def install(definitions: bytes, buffers: _Buffers = tuple) -> list[object]:
     """Unpickles the client's globals and classes together, so that those which share objects still do. Returns the new anchors."""
     if not definitions or definitions == _state.installed:
         _state.installed = definitions or _state.installed  # The next comparison is then one of identity.
@@ -261,10 +263,10 @@ def install(definitions: bytes) -> list[object]:
     _state.installed, _state.installing = b"", definitions
     bindings = None
     try:
-        *_, (bindings, anchors, contents) = load_parts(definitions, 5)
+        *_, (bindings, anchors, contents) = load_parts(definitions, 5, buffers())
         if _state.before_hooks is not None:
             # Hooks have registered classes in values that already had them. The classes exist now, so fresh values stay as they are.
-            *_, (bindings, anchors, contents) = load_parts(definitions, 5)
+            *_, (bindings, anchors, contents) = load_parts(definitions, 5, buffers())
         for place, values in contents:
             if shared.merge(place, values):
                 _state.modules_before_hooks.pop(".".join(place), None)
@@ -348,9 +350,9 @@ def _sharing(parts: dict[_Key, set[int]]) -> list[set[_Key]]:
 
 
 @contextlib.contextmanager
-def initializing(definitions: bytes) -> Iterator[None]:
+def initializing(definitions: bytes, buffers: _Buffers) -> Iterator[None]:
     """A context for the initializer. Later definitions do not overwrite the variables that it sets."""
-    anchors = install(definitions)
+    anchors = install(definitions, buffers)
     holders: list[_Holder] = [*_state.namespaces.values(), *_state.classes.values()]
 
     def variables() -> list[_Variable]:

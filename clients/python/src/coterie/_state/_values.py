@@ -1,7 +1,7 @@
 """Keeps the large pieces of pickles once, by digest and on disk, however many calls contain them.
 
-The pickler writes each array, long string and 64 KiB of other data by itself. Put together again, the pieces are the same pickle,
-so each call still gets its own copy of its arguments, as they were at its submission.
+The pickler writes each long string and 64 KiB of other data by itself, and leaves the memory of an array out as a buffer. Put together
+again, the pieces are the same pickle, so each call still gets its own copy of its arguments, as they were at its submission.
 """
 
 from __future__ import annotations
@@ -16,7 +16,11 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
+from .._protocol import OutOfBand
+
 _LARGE_BYTES = 64 << 10
+#: If the small pieces of a pickle are more than this, they become values too, because a batch is limited.
+_SMALL_PIECES_BYTES = 4 << 20
 _SEGMENT_BYTES = 64 << 20
 _REMEMBERED_DIGESTS = 1 << 16
 
@@ -52,18 +56,32 @@ class Value:
     #: More than one call has used it.
     is_shared: bool = False
 
-    def read(self) -> bytes:
-        return self._place if isinstance(self._place, bytes) else self._place[0].read(self._place[1], self.size)
+    def read(self, start: int = 0, size: int | None = None) -> bytes:
+        size = self.size - start if size is None else size
+        return self._place[start : start + size] if isinstance(self._place, bytes) else self._place[0].read(self._place[1] + start, size)
 
     def __reduce__(self) -> tuple[object, ...]:
         return str, (self.digest,)
 
 
 @dataclass(frozen=True)
+class Buffer:
+    """A value that is the next buffer of its pickle. A worker can map it instead of copying it."""
+
+    value: Value
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return OutOfBand, (self.value.digest,)
+
+
+_Item = bytes | Value | Buffer
+
+
+@dataclass(frozen=True)
 class Pieces:
     """A pickle with values. Unpickles as a tuple, and its length is that of the other pieces."""
 
-    items: tuple[bytes | Value, ...]
+    items: tuple[_Item, ...]
 
     def __len__(self) -> int:
         return sum(len(item) for item in self.items if isinstance(item, bytes))
@@ -78,20 +96,27 @@ class Pieces:
 Part = bytes | Pieces
 
 
-def _items(parts: Iterable[Part]) -> list[bytes | Value]:
+def _items(parts: Iterable[Part]) -> list[_Item]:
     return [item for part in parts for item in (part.items if isinstance(part, Pieces) else [part])]
 
 
 def _part(items: list[Any]) -> Part:
-    return Pieces(tuple(items)) if Value in map(type, items) else b"".join(items)
+    return b"".join(items) if {Value, Buffer}.isdisjoint(map(type, items)) else Pieces(tuple(items))
 
 
 def join(*parts: Part) -> Part:
     return _part(_items(parts))
 
 
-def flatten(part: Part) -> bytes:
-    return b"".join(item if isinstance(item, bytes) else item.read() for item in _items([part]))
+def flatten(part: Part) -> tuple[bytes, list[bytes]]:
+    """The pickle and its buffers."""
+    items = _items([part])
+    data = b"".join(item if isinstance(item, bytes) else item.read() for item in items if not isinstance(item, Buffer))
+    return data, [item.value.read() for item in items if isinstance(item, Buffer)]
+
+
+def values_in(*parts: Part) -> list[Value]:
+    return [item.value if isinstance(item, Buffer) else item for item in _items(parts) if not isinstance(item, bytes)]
 
 
 def total_size(values: Iterable[Value]) -> int:
@@ -138,54 +163,48 @@ class Store:
         """Returns the values in the parts of one call, and marks those as shared that an earlier call has used."""
         if Pieces not in map(type, parts):
             return ()
-        values = tuple(dict.fromkeys(item for item in _items(parts) if isinstance(item, Value)))
+        values = tuple(dict.fromkeys(values_in(*parts)))
         with self._lock:
             for value in values:
                 value.is_shared = _remember(self._uses, value.digest) > 1 or value.is_shared
         return values
 
-    def in_use(self, digests: Iterable[str]) -> list[Value]:
-        with self._lock:
-            return [value for digest in digests if (value := self._values.get(digest))]
-
 
 class Writer:
     """The file to which a pickler writes. Large writes become values in the store."""
 
-    __slots__ = ("_store", "_items")
+    __slots__ = ("store", "_items", "_stand_ins")
 
     def __init__(self, store: Store) -> None:
-        self._store = store
-        self._items: list[bytes | Value] = []
+        self.store = store
+        self._items: list[_Item] = []
+        self._stand_ins: dict[int, tuple[pickle.PickleBuffer, Value]] = {}
 
     def write(self, data: bytes) -> None:
         if type(data) is not bytes or len(data) >= _LARGE_BYTES:
             raw = pickle.PickleBuffer(data).raw()
-            self._items.append(self._store.add(raw) if len(raw) >= _LARGE_BYTES else bytes(raw))
+            self._items.append(self.store.add(raw) if len(raw) >= _LARGE_BYTES else bytes(raw))
         else:
             self._items.append(data)
 
+    def stand_in(self, value: Value) -> pickle.PickleBuffer:
+        """An object that the pickler writes as a buffer with this content."""
+        buffer = pickle.PickleBuffer(bytearray())
+        self._stand_ins[id(buffer)] = buffer, value
+        return buffer
+
+    def keeps_in_band(self, buffer: pickle.PickleBuffer) -> bool:
+        """The pickler's `buffer_callback`."""
+        if id(buffer) in self._stand_ins:
+            value = self._stand_ins.pop(id(buffer))[1]
+        elif len(raw := buffer.raw()) >= _LARGE_BYTES and not raw.readonly:
+            value = self.store.add(raw)
+        else:
+            return True
+        self._items.append(Buffer(value))
+        return False
+
     def take(self) -> Part:
         items, self._items = self._items, []
-        return _part(items)
-
-
-class Delivery:
-    """Decides which values travel with the batches of one job.
-
-    Values among the job's files never do. A batch cannot be addressed to a worker, so another value is attached once for each
-    worker, and as often again whenever a worker reports that it lacks it.
-    """
-
-    def __init__(self, shipped: Iterable[Value]) -> None:
-        self.shipped = {value.digest for value in shipped}
-        self._copies: dict[str, int] = {}
-
-    def lacking(self, values: Iterable[Value]) -> list[Value]:
-        return [value for value in values if value.digest not in self.shipped]
-
-    def attach(self, values: Iterable[Value], workers: int, was_missed: bool) -> list[Value]:
-        lacking = self.lacking(values)
-        for value in lacking if was_missed else ():
-            self._copies.pop(value.digest, None)
-        return [value for value in lacking if not value.is_shared or _remember(self._copies, value.digest) <= workers]
+        part = _part(items)
+        return self.store.whole(part) if len(part) > _SMALL_PIECES_BYTES else part

@@ -12,25 +12,42 @@ import pickle
 import sys
 import time
 import traceback
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from importlib.machinery import PathFinder
 from types import FunctionType
-from typing import Any
+from typing import Any, TypeVar
 
 from .. import _arrays
 from .._attributes import note_failed_import
-from .._pickling import PLAIN_START, SHARE_NOTHING, DurablePickler, ResultPickler, dumps, load_parts
-from .._protocol import INITIALIZER, POD_FILES, SETTINGS, Batch, Deferred, Kind, News, Outcome, Raised, Received, Setting, Start, encode
+from .._pickling import PLAIN_START, SHARE_NOTHING, DurablePickler, ResultPickler, dump_parts, dumps, load_parts
+from .._protocol import (
+    INITIALIZER,
+    POD_FILES,
+    SETTINGS,
+    STREAM_BYTES,
+    Batch,
+    Bytes,
+    Deferred,
+    Kind,
+    News,
+    Raised,
+    Received,
+    Setting,
+    Start,
+    encode,
+    encode_outcome,
+)
 from .._state import _definitions, _inherited, _spawn
 from . import _main_module
 from ._arrivals import Arrivals
 from ._imports import Imports, Originals
 from ._looks import Looks
-from ._value_cache import ValueCache, ValueMissing
+from ._value_files import ValueFiles, ValueMissing
 
+T = TypeVar("T")
 #: The modules that the node's interpreter has imported by itself. Their versions need no warning.
 _AT_START = set(sys.modules)
-#: Tells the worker's parent process that another call begins, so that `call_timeout` starts again. The worker sets it.
+#: Tells the worker's parent process that another call begins, so that `call_timeout` starts again. The worker sets it for each batch.
 restart_timeout: Callable[[], None] | None = None
 
 
@@ -93,16 +110,21 @@ def _run(parts: list[Any]) -> object:
         _definitions.shared.after_run()
 
 
+def _timed(items: Iterable[T]) -> Iterator[T]:
+    """Gives each item of a chunk its own `call_timeout`."""
+    for item in items:
+        if restart_timeout:
+            restart_timeout()
+        yield item
+
+
 def run_chunk(mapper: Callable[[Any], list[Any]], task: tuple[Callable[..., object], Sequence[object]]) -> list[Any]:
-    """Like `mapper(task)` for the `mapstar` or `starmapstar` of a `Pool`, with a timeout for each item."""
+    """Like `mapper(task)` for the `mapstar` or `starmapstar` of a `Pool`."""
+    return mapper((task[0], _timed(task[1])))
 
-    def items() -> Iterator[object]:
-        for item in task[1]:
-            if restart_timeout:
-                restart_timeout()
-            yield item
 
-    return mapper((task[0], items()))
+def map_chunk(function: Callable[..., object], chunk: Sequence[tuple[object, ...]]) -> list[object]:
+    return [function(*args) for args in _timed(chunk)]
 
 
 def _apply(setting: Setting) -> None:
@@ -127,16 +149,16 @@ def _apply(setting: Setting) -> None:
 
 def _initialize(path: str) -> None:
     with open(path, "rb") as file:
-        definitions, call = pickle.load(file)
-    with _definitions.initializing(definitions):
-        _run(load_parts(call, 2))
+        (definitions, buffers), (call, call_buffers) = pickle.load(file)
+    with _definitions.initializing(definitions, lambda: map(bytearray, buffers)):
+        _run(load_parts(call, 2, map(bytearray, call_buffers)))
 
 
 class CallRunner:
     def __init__(self, imports: Imports, start: Start) -> None:
         """Runs the initializer. If that fails, every call fails with its exception."""
         self._imports, self._pickler = imports, DurablePickler if start.is_durable else ResultPickler
-        self._values = ValueCache()
+        self._values = ValueFiles()
         #: The definitions of the last call: as they arrived, and with their large values filled in.
         self._definitions: tuple[Received, bytes] = b"", b""
         #: The pickles of the batch's previous callable, and that callable, if it is a global function.
@@ -187,16 +209,16 @@ class CallRunner:
         if definitions and definitions is not self._definitions[0]:
             is_same = definitions == self._definitions[0]
             self._definitions = definitions, self._definitions[1] if is_same else self._values.join(definitions)
-        _definitions.install(self._definitions[1] if definitions else b"")
+        _definitions.install(self._definitions[1] if definitions else b"", lambda: self._values.buffers(definitions))
         installed, module_count = time.monotonic(), len(sys.modules)
-        parts = load_parts(self._values.join(function, arguments), 2)
+        parts = load_parts(self._values.join(function, arguments), 2, self._values.buffers(function, arguments))
         self._load_seconds += (now := time.monotonic()) - began
         if len(sys.modules) == module_count:  # An import is not repeated.
             self._copy_seconds += now - installed
         self._last_global = ((definitions, function), parts[0]) if _is_global(parts[0]) else None
         return parts
 
-    def _call(self, definitions: Received, function: Received, arguments: Received, modules: Sequence[str]) -> bytes:
+    def _call(self, definitions: Received, function: Received, arguments: Received, modules: Sequence[str]) -> list[Bytes]:
         with self._loading():
             parts = self._load(definitions, function, arguments)
         _inherited.set_numpy_errors(self._numpy_errors, modules)
@@ -205,35 +227,38 @@ class CallRunner:
             value = _run(parts)
         del parts
         try:
-            return dumps(value, self._pickler)
+            return dump_parts(value, self._pickler)
         except Exception as error:
             raise pickle.PicklingError(f"cannot pickle the result, of type {type(value).__qualname__}: {error}") from None
 
-    def run(self, batch: Batch) -> Iterator[bytes]:
-        """Runs the batch's first call, and further ones while time and room last. Yields each encoded outcome."""
+    def run(self, batch: Batch) -> Iterator[tuple[list[Bytes], bool]]:
+        """Runs the batch's first call, and further ones while time and room last.
+
+        Yields each encoded outcome, and whether it is a value that another call follows.
+        """
         began = last = time.monotonic()
-        room = batch.room
+        used = 0
         self._values.receive(batch)
         if batch.loop != self._loop and self._loop is not None:
             _definitions.forget()
         self._loop, self._last_global = batch.loop, None
-        for call in batch.calls:
+        for number, call in enumerate(batch.calls, 1):
             try:
-                kind, payload = (Kind.RAISED, self._failure) if self._failure else (Kind.VALUE, self._call(*call, batch.modules))
-            except ValueMissing as error:
-                yield Outcome(Kind.NEEDS_VALUES, 0, str(error).encode()).encode()
-                return
+                kind, payload = (Kind.RAISED, [self._failure]) if self._failure else (Kind.VALUE, self._call(*call, batch.modules))
+            except ValueMissing:
+                kind, payload = Kind.NEEDS_VALUES, [b" a call has removed files of the job"]
             except BaseException as error:
-                kind, payload = Kind.RAISED, _describe(error)
-            if len(payload) > room:
-                kind, payload = Kind.TOO_LARGE, b""
+                kind, payload = Kind.RAISED, [_describe(error)]
+            if sum(map(len, payload)) > batch.room - used:
+                kind, payload = Kind.TOO_LARGE, []
             now = time.monotonic()
-            outcome = Outcome(kind, now - last, payload).encode()
-            yield outcome
-            room, last = room - len(outcome), now
+            outcome = encode_outcome(kind, now - last, payload)
+            used, last = used + sum(map(len, outcome)), now
             self._calls_left -= 1
             # The next result should still fit, so the batch ends long before the reply is full.
-            if now - began > batch.budget or room < batch.room * 7 // 8 or not self._calls_left:
+            is_last = now - began > batch.budget or used > min(batch.room, STREAM_BYTES) // 8 or not self._calls_left
+            yield outcome, kind == Kind.VALUE and not is_last and number < len(batch.calls)
+            if is_last:
                 return
 
     def news(self) -> News:

@@ -18,7 +18,7 @@ from collections.abc import Callable
 from typing import Any
 
 from .._attributes import dispensable
-from .._protocol import CACHE, DIRECTORY, LIBRARY, SITE, VALUES, Look, Start
+from .._protocol import DIRECTORY, LIBRARY, SITE, VALUES, Look, Start
 
 #: The most paths that are noted for one batch, and the most matches of all its patterns.
 _MOST_PATHS = 1000
@@ -124,7 +124,7 @@ class Looks:
             return path == folder or path.startswith(folder + os.sep)
 
         if is_in(f"{self._root}/{DIRECTORY}"):
-            is_ours = any(is_in(f"{self._root}/{folder}") for folder in (SITE, VALUES, CACHE))
+            is_ours = any(is_in(f"{self._root}/{folder}") for folder in (SITE, VALUES))
             start, bases = f"{self._root}/{LIBRARY}", [] if is_ours else self._start.libraries
         elif is_in(self._root) or not os.path.isabs(path):
             start, bases = self._root, [*filter(None, [self._start.project]), *outputs]

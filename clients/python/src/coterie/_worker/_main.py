@@ -2,6 +2,9 @@
 
 Calls run in a child process, which appends each outcome to a file. If the child dies, the outcomes so far are kept, only the call
 that was running fails, the programs that it has started are killed, and the next batch gets a new child.
+
+A durable map has a batch for each call. The child gets those that have arrived as one, and goes on for as long as the calls are *quiet*:
+they return a value, and print nothing. So whatever else the child reports belongs to its last call.
 """
 
 from __future__ import annotations
@@ -23,11 +26,11 @@ from typing import BinaryIO, NoReturn
 
 from .._files._written import Strays, TemporaryFiles, Watch
 from .._protocol import (
-    FRAME,
     PRINTED_BYTES,
     RECORD_BYTES,
     SLOW_SECONDS,
     START,
+    STREAM_BYTES,
     UNFIT,
     UNFIT_EXIT,
     Batch,
@@ -41,34 +44,27 @@ from .._protocol import (
     Start,
     decode_outcomes,
     encode,
+    encode_reply,
     encode_stored,
 )
 from .._replies._logs import Forwarder
 from .._replies._printing import Relay
 from .._state import _variables
-from . import _calls, _pids, _unfinished
+from . import _calls, _frames, _pids, _unfinished
 from ._host_files import HostFolder, HostWrites
 from ._imports import Imports
 from ._open_files import OpenFiles
 from ._processes import IS_ON_HOST, Group, kill_tree
+from ._value_files import PackFiles, PackMissing, has_packs
 
 _POLL_SECONDS = 0.05
 _SLOW_START_SECONDS = 20
+#: The leaf sizes its requests by the pace of the answers, so those of a durable map are not held back for longer.
+_QUIET_SECONDS = 0.01
 #: The cluster does not retry a shard that ends with this code.
 _FAILED_EXIT = 65
 #: The child's last answer if the disk has no room for its outcomes or printed text.
 _DISK_FULL = b"full"
-
-
-def _read_frame(stream: BinaryIO) -> bytes | None:
-    header = stream.read(FRAME.size)
-    return stream.read(FRAME.unpack(header)[0]) if len(header) == FRAME.size else None
-
-
-def _write_frame(stream: BinaryIO, data: bytes) -> None:
-    stream.write(FRAME.pack(len(data)))
-    stream.write(data)
-    stream.flush()
 
 
 class _Spool:
@@ -148,22 +144,20 @@ class _Child:
             faulthandler.enable()
             self._worker.host_writes.watch()
             runner = self._worker.prepare_child()
-            _write_frame(answers, b"")
-            while request := _read_frame(requests):
-                for outcome in runner.run(pickle.loads(request)):
-                    while outcome:
-                        outcome = outcome[os.write(self._outcomes.file.fileno(), outcome) :]
+            _frames.write(answers, b"")
+            while request := _frames.read(requests):
+                self._worker.run_calls(runner, pickle.loads(request))
                 news = runner.news()
                 news = news._replace(notes=[*news.notes, *self._worker.host_writes.notes()])
                 if self._worker.open_files:
                     news = news._replace(notes=[*news.notes, *self._worker.open_files.flush(), *_unfinished.notes()])
-                _write_frame(answers, encode(news))
+                _frames.write(answers, encode(news))
                 if news.is_spent:
                     break
         except BaseException as error:
             with contextlib.suppress(Exception):
                 if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
-                    _write_frame(answers, _DISK_FULL)
+                    _frames.write(answers, _DISK_FULL)
                     requests.read()  # The parent ignores the answer of a child that has failed.
                 traceback.print_exc()
             os._exit(1)
@@ -184,13 +178,13 @@ class _Child:
         while not self.has_ended():
             self._worker.relay.poll()
             if select.select([self._answers], [], [], _POLL_SECONDS)[0]:
-                if (answer := _read_frame(self._answers)) == _DISK_FULL:
+                if (answer := _frames.read(self._answers)) == _DISK_FULL:
                     print("coterie: the node's disk has no room for the calls' results", file=sys.stderr)
                     sys.exit(UNFIT_EXIT)
                 if answer is not None:
                     return answer
                 self.has_ended(wait=True)
-            elif (stamp := self._outcomes.stamp()) != seen:
+            elif (stamp := (self._outcomes.stamp(), self._worker.answer_quiet_calls())) != seen:
                 began, seen = time.monotonic(), stamp
             elif call_timeout is not None and time.monotonic() - began > call_timeout:
                 self._has_timed_out = True
@@ -198,14 +192,14 @@ class _Child:
                 self.has_ended(wait=True)
         # A child that has made its last call answers and exits, and may do both before the first look.
         if self._status == 0 and select.select([self._answers], [], [], 0)[0]:
-            return _read_frame(self._answers)
+            return _frames.read(self._answers)
         return None
 
-    def run(self, request: bytes, batch: Batch) -> tuple[bytes, News]:
+    def run(self, batch: Batch) -> tuple[bytes, News]:
         """Runs a batch in the child. Returns the encoded outcomes, and the child's news."""
         began = time.monotonic()
         with contextlib.suppress(BrokenPipeError):
-            _write_frame(self._requests, request)
+            _frames.write(self._requests, encode(batch))
         if answer := self._await_answer(batch.call_timeout):
             news: News = pickle.loads(answer)
             if news.is_spent:
@@ -213,9 +207,10 @@ class _Child:
             return self._outcomes.take(), news
         outcomes = decode_outcomes(self._outcomes.take())
         missing = self._worker.missing.take().decode().split()
-        if len(outcomes) < len(batch.calls) and missing:
+        is_cut = len(outcomes) < (1 if self._worker.is_durable else len(batch.calls))
+        if is_cut and missing:
             outcomes.append(_needs(missing, has_interrupted=True))
-        elif len(outcomes) < len(batch.calls):
+        elif is_cut:
             kind = Kind.TIMED_OUT if self._has_timed_out else Kind.CRASHED
             outcomes.append(Outcome(kind, time.monotonic() - began, self._ending().encode()))
         return b"".join(outcome.encode() for outcome in outcomes), News()
@@ -235,7 +230,7 @@ def _needs(modules: list[str], has_interrupted: bool) -> Outcome:
 
 class _Worker:
     def __init__(self, start: Start) -> None:
-        self._start, self._imports = start, Imports(start.manifest)
+        self._start, self._imports, self.is_durable = start, Imports(start.manifest), start.is_durable
         if blocker := self._imports.blocker():
             print(UNFIT + blocker, file=sys.stderr)
             sys.exit(UNFIT_EXIT)
@@ -249,6 +244,11 @@ class _Worker:
         self._temporary = TemporaryFiles([*start.folders, *start.out], may_be_shared=start.here is not None)
         self._child: _Child | None = None
         self._batches = (f"{self._name}/{number}" for number in itertools.count())
+        self._packs = PackFiles()
+        # Not sys.stdout, whose buffer the child inherits.
+        self._replies = open(1, "wb", closefd=False)
+        #: The outcomes of a durable map's quiet calls, and how many bytes and calls of the present batch have been answered.
+        self._quiet, self._quiet_bytes, self._quiet_calls = _Spool(), 0, 0
         self.relay = Relay([], None)
         #: The last `Batch.forecast` in which this worker has met a slow call.
         self._refuted = -1
@@ -267,11 +267,46 @@ class _Worker:
         Forwarder(self._records.file.fileno()).install(self._start.log_levels, self._start.loggers)
         if self._start.manifest.offered and not self._start.is_durable:
             self._imports.watch(interrupt)
-        _calls.restart_timeout = self.outcomes.touch
         return _calls.CallRunner(self._imports, self._start)
 
-    def answer(self, request: bytes) -> Reply:
-        batch: Batch = pickle.loads(request)
+    def run_calls(self, runner: _calls.CallRunner, batch: Batch) -> None:
+        """In the child."""
+        spools = self.stdout, self.stderr, self._records
+        _calls.restart_timeout = None if batch.call_timeout is None else self.outcomes.touch
+        for outcome, has_next in runner.run(batch):
+            is_quiet = self._start.is_durable and has_next and not any(spool.stamp()[0] for spool in spools)
+            _frames.append((self._quiet if is_quiet else self.outcomes).file.fileno(), outcome)
+            if self._start.is_durable and not is_quiet:
+                return
+
+    def answer_quiet_calls(self) -> int:
+        """Returns how many calls of the present batch were quiet so far."""
+        if (size := self._quiet.stamp()[0] - self._quiet_bytes) > 0:
+            for outcome in decode_outcomes(os.pread(self._quiet.file.fileno(), size, self._quiet_bytes)):
+                self._write(Reply(data := outcome.encode(), b"", b"", b"", News(), [], self._name, "", (0, 0, 0)))
+                self._quiet_bytes, self._quiet_calls = self._quiet_bytes + len(data), self._quiet_calls + 1
+            self._replies.flush()
+        return self._quiet_calls
+
+    def _write(self, reply: Reply) -> None:
+        parts = [encode_stored(reply)] if self._start.is_durable else encode_reply(reply)
+        _frames.write_answer(self._replies, parts, in_pieces=has_packs())
+
+    def serve(self) -> None:
+        for requests in _frames.arrivals(0):
+            batches: list[Batch] = list(map(pickle.loads, requests))
+            while batches:
+                batch = batches[0]
+                if self._start.is_durable and not self._start.returns_files and len(batches) > 1:
+                    values = {digest: value for each in batches for digest, value in each.values.items()}
+                    batch = batch._replace(calls=[each.calls[0] for each in batches], values=values, budget=_QUIET_SECONDS)
+                self._quiet_bytes = self._quiet_calls = 0
+                self._write(self._answer(batch if has_packs() else batch._replace(room=min(batch.room, STREAM_BYTES))))
+                self._replies.flush()
+                del batches[: self._quiet_calls + 1]
+
+    def _answer(self, batch: Batch) -> Reply:
+        """The reply to the batch, or in a durable map to the call after the quiet ones."""
         name, spools = next(self._batches), (self.stdout, self.stderr, self._records)
         self.relay = Relay([spool.file.fileno() for spool in spools], None if self._start.is_durable else name)
         if missing := self._imports.missing(batch.modules):
@@ -283,7 +318,7 @@ class _Worker:
             began = time.monotonic()
             if self._child is None or self._child.has_ended():
                 self._child = _Child(self, batch.ticket)
-            outcomes, news = self._child.run(request, batch) if self._child.await_start(batch.may_return) else (b"", News())
+            outcomes, news = self._run(self._child, batch)
             news = news._replace(has_used_ticket=self._child is not earlier)
             timed = decode_outcomes(outcomes) if time.monotonic() - began >= SLOW_SECONDS else ()
             if batch.forecast is not None and any(outcome.seconds >= SLOW_SECONDS for outcome in timed):
@@ -302,6 +337,20 @@ class _Worker:
         (stdout, stderr, records), sizes = zip(*map(_Spool.take_end, spools, (PRINTED_BYTES, PRINTED_BYTES, sys.maxsize)), strict=True)
         return Reply(outcomes, stdout, stderr, records, news, files or [], self._name, name, sizes)
 
+    def _run(self, child: _Child, batch: Batch) -> tuple[bytes, News]:
+        try:
+            batch = batch._replace(paths=self._packs.paths(batch))
+        except PackMissing as error:
+            name, code, reason = error.args
+            if code == "tooLarge":
+                print(f"{UNFIT}it has no room for their data: {reason}", file=sys.stderr)
+                sys.exit(UNFIT_EXIT)
+            return Outcome(Kind.NEEDS_VALUES, 0, f"{name} {reason}".encode()).encode() * len(batch.calls), News()
+        answer = child.run(batch) if child.await_start(batch.may_return) else (b"", News())
+        if self.answer_quiet_calls() or self._quiet.stamp()[0]:
+            self._quiet.file.truncate(0)
+        return answer
+
     def _failure(self, outcome: Outcome, batch: Batch) -> str:
         if outcome.kind == Kind.RAISED:
             raised: Raised = pickle.loads(outcome.payload)
@@ -311,20 +360,14 @@ class _Worker:
             return f"the call ran for more than call_timeout={batch.call_timeout} s, and was killed"
         if outcome.kind == Kind.TOO_LARGE:
             return f"the call's result and files exceed {batch.room >> 20} MiB: return less, or use an Executor"
-        if outcome.kind == Kind.NEEDS_VALUES:
-            return "a call has removed files of the job from the folder .coterie"
-        return outcome.payload.decode()
+        return outcome.text.strip()
 
 
 def main() -> None:
     start = Start()
     with contextlib.suppress(FileNotFoundError), open(START, "rb") as file:
         start = pickle.load(file)
-    worker = _Worker(start)
-    # Not sys.stdin and sys.stdout, whose buffers the child inherits.
-    requests, replies = open(0, "rb", closefd=False), open(1, "wb", closefd=False)
-    while request := _read_frame(requests):
-        _write_frame(replies, (encode_stored if start.is_durable else encode)(worker.answer(request)))
+    _Worker(start).serve()
 
 
 if __name__ == "__main__":
