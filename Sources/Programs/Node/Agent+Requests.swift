@@ -140,8 +140,11 @@ extension Agent {
             ]
         }
         let workloads: [JSONValue] = logSource(of: name, pods.lastRecord(of: name)).workloads.map { .string($0) }
-        return .success(
-            (["containers": .array(containers), "workloads": .array(workloads)] as JSONValue).utf8)
+        let document: JSONValue = [
+            "containers": .array(containers), "workloads": .array(workloads),
+            "jobOwner": .string(core.jobOwner(authority)),
+        ]
+        return .success(document.utf8)
     }
 
     func address(of source: AuditSource) -> String {

@@ -24,12 +24,14 @@ final class Caller {
     }()
     private let newClient: () -> ClusterClient
     private var clients: [ClusterClient]
-    /// The caller's token; empty for the console's own client.
+    /// The caller's token; empty for the console's own client, and in a pod.
     let token: String
     /// The caller's identity, as the field `owner` of a job's document has it; nil for the console's own client.
     let owner: String?
     /// Why the caller may not see what the console shows; nil if it may.
     var readRefusal: CoterieError?
+    /// The number under which the caller reserves queue jobs: that of its container in a pod, and otherwise none.
+    var holder: UInt64 = 0
     var activeRequests = 0
     var lastUse = MonotonicTime.zero
     /// The caller's open channels for direct shards, by channel id. Direct shards go straight to a job's root without

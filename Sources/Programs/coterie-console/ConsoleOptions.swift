@@ -11,6 +11,8 @@ struct ConsoleOptions: Sendable {
     var certificateKeyFile: String?
     /// The stream port of the node, to which the console connects with the credentials of its callers.
     var node: SocketAddress?
+    /// Whether the console runs in a pod, and serves only the program that has started it.
+    var servesPod: Bool = false
     var wantsHelp = false
 
     /// Who may read the state of the cluster.
@@ -26,12 +28,16 @@ struct ConsoleOptions: Sendable {
     static let usage = """
         USAGE: coterie-console [--listen 127.0.0.1:7631] [--users owner|local|any] --address unix:PATH|HOST:PORT[,…] [--key FILE]
                                [--node HOST:PORT [--certificate FILE --certificate-key FILE]]
+               coterie-console --pod --address unix:PATH
 
         Serves the HTTP API and the web console of a cluster. An agent starts it by itself: coterie agent --http 127.0.0.1:7631
 
         The console answers the user who runs it, and root; with --users local every user of this machine, and with --users any
         everybody who reaches its address, in clear text. With a certificate it serves HTTPS, and asks others for a credential, which
         it shows to the node. Every write needs such a credential as its bearer token.
+
+        With --pod it serves the program that has started it in a pod, with the pod's permissions and without tokens. Its standard input
+        is then a Unix socket, over which that program passes it each connection. It ends when that socket is closed.
         """
 
     init(arguments: [String]) throws(CoterieError) {
@@ -56,6 +62,7 @@ struct ConsoleOptions: Sendable {
                     }
                     addresses.append(address)
                 }
+            case "--pod": servesPod = true
             case "--key": keyFile = try value(flag)
             case "--certificate": certificateFile = try value(flag)
             case "--certificate-key": certificateKeyFile = try value(flag)

@@ -1,7 +1,7 @@
 // Finds the operation and the caller of a request. The agent's user, and those whom `--users` adds, may read without a
 // token; the kernel tells which user owns a local connection. Everybody else, and every write, needs a token. The
 // console cannot check a token itself, so it connects to the node with that token, and the node applies the token's
-// permissions.
+// permissions. A console in a pod has only one caller, the pod, whose permissions the node knows by its socket.
 import Client
 import EventLoop
 import Glibc
@@ -19,6 +19,7 @@ final class ConsoleRouter {
     private let loop: EventLoop
     private let options: ConsoleOptions
     private let own: Caller
+    private var pod: Caller?
     private let timer: LoopTimer
     /// The cached callers, by token.
     private var callers: [String: Caller] = [:]
@@ -45,6 +46,7 @@ final class ConsoleRouter {
         timer = LoopTimer(loop: loop)
         timer.start(every: Caller.appenderLife) { [unowned self] in
             for caller in callers.values { caller.closeAppenders(olderThan: loop.now - Caller.appenderLife) }
+            pod?.closeAppenders(olderThan: loop.now - Caller.appenderLife)
         }
     }
 
@@ -54,9 +56,7 @@ final class ConsoleRouter {
         loop.spawn { [self] in
             do throws(Refusal) {
                 let (operation, variables) = try route(exchange.request)
-                let caller =
-                    operation.access == .token
-                    ? try await bearer(of: exchange) : try await reader(of: exchange, operation.access)
+                let caller: Caller = try await caller(of: exchange, operation.access)
                 if operation.access != .everyone {
                     try checkShare(of: caller, for: operation)
                     exchange.connection.isAdmitted = true
@@ -95,6 +95,27 @@ final class ConsoleRouter {
     }
 
     // MARK: - Callers
+
+    private func caller(of exchange: WebExchange, _ access: Operation.Access) async throws(Refusal) -> Caller {
+        if options.servesPod { return try await podCaller() }
+        return access == .token ? try await bearer(of: exchange) : try await reader(of: exchange, access)
+    }
+
+    private func podCaller() async throws(Refusal) -> Caller {
+        if let pod { return pod }
+        let document: JSONValue
+        do { document = try await own.client.query(.ownPod) } catch { throw Refusal(response: HTTPResponse(error)) }
+        // Another request may have made the caller meanwhile.
+        if let pod { return pod }
+        let caller: Caller = Caller(loop: loop, owner: document.string("jobOwner")) { [loop, options] in
+            ClusterClient(
+                loop: loop, endpoints: options.addresses, key: nil, origin: "the pod's socket", timeout: .seconds(10),
+                givesUpOnNobody: false)
+        }
+        caller.holder = ProgramIdentity.current.holder ?? 0
+        pod = caller
+        return caller
+    }
 
     private func bearer(of exchange: WebExchange) async throws(Refusal) -> Caller {
         guard hasCertificate || exchange.connection.isLoopback else {

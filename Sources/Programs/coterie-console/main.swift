@@ -1,6 +1,6 @@
 // `coterie-console` serves the HTTP API and the web console. `coterie agent --http` starts and watches it
 // as a separate process, so that no HTTP is parsed in the process that runs consensus. The console gets all data from
-// the agent, as any client does.
+// the agent, as any client does. A program in a pod can start a console of its own: see ``Entrance``.
 import EventLoop
 import Glibc
 import Model
@@ -21,24 +21,20 @@ do throws(CoterieError) {
         exit(0)
     }
     let loop: EventLoop
-    let listener: Listener
-    do throws(UVError) {
-        loop = try EventLoop()
-        listener = try Listener(loop: loop, bind: options.listen)
-    } catch {
-        throw CoterieError(.failed, "cannot serve \(options.listen): \(error)")
+    do throws(UVError) { loop = try EventLoop() } catch {
+        throw CoterieError(.failed, "cannot start an event loop: \(error)")
     }
+    let entrance: Entrance = try Entrance(loop: loop, options: options)
     var certificate: CertificateFiles?
     if let file = options.certificateFile, let keyFile = options.certificateKeyFile {
         certificate = try CertificateFiles(file: file, keyFile: keyFile)
     }
     let overload = Overload(loop: loop)
     let router = try ConsoleRouter(loop: loop, options: options, overload: overload)
-    let server = try WebServer(loop: loop, listener: listener, certificate: certificate, overload: overload) {
-        router.serve($0)
-    }
+    let server = try WebServer(loop: loop, certificate: certificate, overload: overload) { router.serve($0) }
+    entrance.open(to: server)
     loop.run()
-    withExtendedLifetime(server) {}
+    withExtendedLifetime(entrance) {}
 } catch {
     fail(error)
 }

@@ -45,7 +45,6 @@ final class WebServer {
     static let pauseSeconds: UInt32 = 3_600
 
     let loop: EventLoop
-    private let listener: Listener
     private let certificate: CertificateFiles?
     private let overload: Overload
     private let handler: (WebExchange) -> Void
@@ -56,15 +55,11 @@ final class WebServer {
     private var willRun = false
 
     /// Serves HTTPS if there is a certificate. Keep the server for as long as the loop runs.
-    init(
-        loop: EventLoop, listener: Listener, certificate: CertificateFiles?, overload: Overload,
-        handler: @escaping (WebExchange) -> Void
-    )
+    init(loop: EventLoop, certificate: CertificateFiles?, overload: Overload, handler: @escaping (WebExchange) -> Void)
         throws(CoterieError)
     {
         self.overload = overload
         self.loop = loop
-        self.listener = listener
         self.certificate = certificate
         self.handler = handler
         timer = LoopTimer(loop: loop)
@@ -90,7 +85,6 @@ final class WebServer {
                 run()
             }
         } catch { throw CoterieError(.failed, "cannot start libmicrohttpd: \(error)") }
-        listener.onConnection = { [unowned self] in accept($0) }
         timer.start(every: .seconds(1)) { [unowned self] in closeSlowConnections() }
     }
 
@@ -111,7 +105,7 @@ final class WebServer {
 
     // MARK: - Connections
 
-    private func accept(_ stream: ByteStream) {
+    func accept(_ stream: ByteStream) {
         let isSpare: Bool = connections.count >= overload.connectionLimit && !closeIdleConnection()
         guard !isSpare || connections.count < overload.connectionLimit + WebServer.spareConnections,
             let (descriptor, relay) = plainSocket(for: stream)

@@ -1,7 +1,8 @@
-"""Finds a cluster's URLs and token: in arguments, in the environment, or where `coterie up` and `coterie login` stored them."""
+"""Finds a cluster's URLs and token: in arguments, in the environment, where `coterie up` and `coterie login` stored them, or in a pod."""
 
 from __future__ import annotations
 
+import contextlib
 import ipaddress
 import json
 import os
@@ -13,6 +14,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from .._errors import CoterieError
+from ._pod_console import POD_SOCKET, is_pod
 from ._ssh_address import SSHAddress, is_ssh
 
 _DEFAULT_PORT = 7631
@@ -35,7 +37,7 @@ class Hosts:
 @dataclass(frozen=True)
 class Endpoint:
     urls: tuple[str, ...]
-    #: Empty for `ssh://` addresses, whose hosts have the owner's login.
+    #: Empty for `ssh://` addresses, whose hosts have the owner's login, and for a pod's socket.
     token: str = field(repr=False)
     #: Where the URLs and the token come from, for error messages.
     origin: str
@@ -54,6 +56,8 @@ def find(target: str | Sequence[str] | None, token: str | None, ca: str | os.Pat
     if target is None:
         if url and name:
             raise CoterieError("conflict", "both COTERIE_URL and COTERIE_CLUSTER are set", "unset one of them")
+        if not (url or name) and (pod := _pod(token)):
+            return pod
         if not (url or name) and os.environ.get("COTERIE_ADDRESS"):
             raise CoterieError("badInput", "COTERIE_ADDRESS names nodes, but not their HTTP ports", "set COTERIE_URL, or unset it")
         target = url or name or None
@@ -85,6 +89,21 @@ def find(target: str | Sequence[str] | None, token: str | None, ca: str | os.Pat
     if not token or not all("!" <= character <= "~" for character in token):
         raise CoterieError("badInput", f"the token for {endpoint.origin} is not valid", "it is the text of a credential file")
     return replace(endpoint, token=token)
+
+
+def _pod(token: str | None) -> Endpoint | None:
+    """The socket of the pod in which this process runs, if `coterie` would use it too."""
+    address: str = os.environ.get("COTERIE_ADDRESS", "")
+    if not address and os.path.exists(POD_SOCKET):
+        with contextlib.suppress(CoterieError):
+            _saved(None)
+            return None
+        address = f"unix:{POD_SOCKET}"
+    if not is_pod(address):
+        return None
+    if token:
+        raise CoterieError("badInput", "a pod has the permissions of its manifest, and takes no token", "give a URL with the token")
+    return Endpoint((address,), "", "this pod's cluster")
 
 
 def is_safe_url(url: str) -> bool:

@@ -18,6 +18,7 @@ from urllib.parse import quote, urlsplit
 from .._errors import CoterieError
 from ._dial import CONNECT_SECONDS, dial
 from ._discovery import is_safe_url
+from ._pod_console import connect_in_pod, is_pod
 from ._sender import RECEIVED, Sender
 from ._ssh import SSH
 from ._ssh_address import is_ssh
@@ -149,6 +150,8 @@ class Connections:
                 connection.close()
         parts, tls = urlsplit(url), self._tls
         with _network(url), contextlib.ExitStack() as cleanup:
+            if is_pod(url):
+                return connect_in_pod(url)
             if is_ssh(url):
                 connection, console, login = tunnel(url).open(watch)
                 cleanup.enter_context(connection)
@@ -217,7 +220,7 @@ def _message(url: str, method: str, target: str, headers: Mapping[str, str], bod
     for name, value in headers.items():
         if "\n" in value or "\r" in value:
             raise CoterieError("badInput", f"the value of the header {name} has a line break; check the token")
-    parts = urlsplit("//localhost" if is_ssh(url) else url)
+    parts = urlsplit("//localhost" if is_ssh(url) or is_pod(url) else url)
     head = f"{method} {quote(parts.path, safe='/%')}{target} HTTP/1.1\r\nHost: {parts.netloc.rpartition('@')[2]}\r\n"
     head += f"Connection: keep-alive, {RECEIVED}\r\n" + "".join([f"{name}: {value}\r\n" for name, value in headers.items()])
     if isinstance(body, bytes):

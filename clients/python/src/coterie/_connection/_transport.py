@@ -22,6 +22,7 @@ from urllib.parse import quote, urlencode
 from .._errors import CoterieError, log
 from ._discovery import Endpoint, host_of, is_safe_url
 from ._http import Connections, Response, is_compressible, is_remote
+from ._pod_console import is_pod
 from ._release import is_supported, require_supported
 from ._ssh import SSH
 from ._ssh_address import is_ssh
@@ -140,6 +141,8 @@ class Transport:
         self._shared = _Shared(self.first_url, list(endpoint.urls), _Session(self._tls, endpoint))
         self.wait_limit = WaitLimit()
         self._recover: Callable[[float], bool] | None = None
+        #: Last requests, which `close` makes first.
+        self.before_close: set[Callable[[], None]] = set()
 
     def variant(self, wait_limit: WaitLimit, recover: Callable[[float], bool] | None = None) -> Transport:
         """The same connections with another wait limit.
@@ -172,11 +175,18 @@ class Transport:
         return self._shared.session
 
     def close(self) -> None:
+        for finish in list(self.before_close):
+            finish()
         self._shared.is_closed = True
         self._session.connections.close()
 
     def connect(self) -> None:
         """Makes the first request, and refuses a node that is too old."""
+        if is_pod(self.url):
+            # A pod has only its own node, which may be restarting, and need not be allowed to list the members.
+            self._shared.members_due = math.inf
+            self.call("GET", "/v1/version")
+            return
         # The list does not say which member has answered. An old one in it may be off, or refused by the others.
         if not all(map(is_supported, self._learn_members())):
             version = self.call("GET", "/v1/version", timeout=0)
