@@ -38,12 +38,12 @@ extension Integration {
             /v1/history/nodes /v1/history/queues /v1/history/queues/{queue} /v1/gathers/{id}/usage /v1/gathers/{id}/stderr
             """.split(separator: " ").map { "GET \($0)" }
         private static let manifest = #"{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "x"}}"#
-        /// The one role below `operator` that may send each of the other requests, if any. The job is somebody else's.
+        /// The lowest role below `operator` that may send each of the other requests, if any. The job is somebody else's.
         private static let writes: [String: (role: String, query: String, body: String)] = [
             "POST /v1/gathers": ("runner", "", #"{"leaf": "true", "open": true, "nodeSelector": {"no": "node"}}"#),
             "PUT /v1/gathers/{id}/files": ("", "", ""), "PUT /v1/gathers/{id}/input": ("", "", ""),
             "POST /v1/gathers/{id}/shards": ("", "?first=0", ""), "POST /v1/gathers/{id}/keepalive": ("", "", ""),
-            "POST /v1/gathers/{id}/resume": ("", "", ""),
+            "POST /v1/gathers/{id}/resume": ("", "", ""), "GET /v1/gathers/{id}/files": ("", "", ""),
             "POST /v1/gathers/{id}/known": ("", "", #"{"sha256": []}"#),
             "POST /v1/gathers/{id}/row-files": ("", "", ""), "PUT /v1/gathers/{id}/retry-files": ("", "", ""),
             "POST /v1/gathers/{id}/acknowledge": ("", "", #"{"position": 0, "run": 1}"#),
@@ -58,7 +58,8 @@ extension Integration {
             "POST /v1/gathers/{id}/direct": ("", "?channel=0&first=0", ""),
             "POST /v1/gathers/{id}/cancel-shards": ("", "", #"{"shards": []}"#),
             "POST /v1/queues/{queue}/jobs": ("submitter", "", #"{"jobs": [{"body": "x"}]}"#),
-            "POST /v1/queues/{queue}/reserve": ("", "", ""),
+            "POST /v1/queues/{queue}/reserve": ("", "", ""), "GET /v1/queues/{queue}/peek/{job}": ("reader", "", ""),
+            "POST /v1/queues/{queue}/retry": ("", "", #"{"count": 1}"#),
             "POST /v1/reservations": ("", "", #"{"jobs": [{"id": 1, "lease": 1}]}"#),
             "POST /v1/locks/{name}/acquire": ("", "", #"{"holder": "h"}"#),
             "POST /v1/locks/{name}/renew": ("", "", #"{"token": 1}"#),
@@ -67,7 +68,9 @@ extension Integration {
         ]
 
         private static func filled(_ route: String) -> String {
-            let values = ["kind": "Deployment", "state": "all", "limit": "5", "shard": "0", "part": "output"]
+            let values: [String: String] = [
+                "kind": "Deployment", "state": "all", "limit": "5", "shard": "0", "part": "output", "job": "1",
+            ]
             return route.replacing(/\{(\w+)\}/) { values[String($0.1)] ?? "x" } + (writes[route]?.query ?? "")
         }
 
@@ -108,8 +111,10 @@ extension Integration {
                 for role in ["reader", "submitter", "runner", "operator", "admin"] {
                     let caller = try await Caller(cluster, role: role)
                     for route in routes {
-                        let isAllowed =
+                        let hasRole: Bool =
                             ["operator", "admin"].contains(role) || Self.writes[route]?.role ?? role == role
+                            || role == "submitter" && Self.writes[route]?.role == "reader"
+                        let isAllowed: Bool = hasRole && route != "GET /v1/gathers/{id}/files"
                         let answer = try status(route, caller)
                         #expect(
                             isAllowed ? [200, 201, 400, 404, 409].contains(answer) : answer == 403,

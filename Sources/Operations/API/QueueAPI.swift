@@ -17,8 +17,10 @@ public struct QueueAPI {
         /// Returns the job to its queue. Without a priority, the job keeps its own.
         case release(lease: UInt64, priority: UInt32?, delayMilliseconds: UInt64)
         case bury(lease: UInt64, priority: UInt32?)
-        /// Buries the job with a reason.
-        case fail(lease: UInt64, reason: String)
+        /// Stores a failure with the job. Releases the job after the delay, or buries it if there is none.
+        case fail(lease: UInt64, reason: String, standardError: [UInt8] = [], delayMilliseconds: UInt64? = nil)
+        /// Returns the job to its queue without counting an attempt.
+        case giveBack(lease: UInt64, delayMilliseconds: UInt64)
         case touch(lease: UInt64)
         /// Deletes the job in any state.
         case cancel
@@ -84,13 +86,27 @@ public struct QueueAPI {
     // MARK: - Workers
 
     /// Reserves up to `count` of the most urgent jobs of these queues. The result is empty if no job is ready within
-    /// `wait`.
-    nonisolated(nonsending) public func reserve(from queues: [String], count: Int = 1, wait: TimeSpan? = nil)
-        async throws(CoterieError) -> [ReservedJob]
-    {
-        guard case .reserved(let jobs) = try await send(.reserve(tubes: queues, holder: 0, count: count), wait: wait)
-        else { throw .unexpectedAnswer(key) }
+    /// `wait`. The jobs of a container's `holder` return to their queues when that container ends.
+    nonisolated(nonsending) public func reserve(
+        from queues: [String], count: Int = 1, wait: TimeSpan? = nil, holder: UInt64 = 0
+    ) async throws(CoterieError) -> [ReservedJob] {
+        let command: QueueCommand = .reserve(tubes: queues, holder: holder, count: count)
+        guard case .reserved(let jobs) = try await send(command, wait: wait) else { throw .unexpectedAnswer(key) }
         return jobs
+    }
+
+    /// Reserves a job that the worker may never start, so that giving it back leaves no trace. Nil if no such job is
+    /// ready, or if the cluster's feature level is too low. An ordinary reserve may still find one then.
+    nonisolated(nonsending) public func reserveAhead(from queue: String, holder: UInt64) async throws(CoterieError)
+        -> ReservedJob?
+    {
+        let result: QueueResult
+        do { result = try await send(.reserveAhead(tubes: [queue], holder: holder, count: 1)) } catch {
+            guard error.code == .conflict else { throw error }
+            return nil
+        }
+        guard case .reserved(let jobs) = result else { throw .unexpectedAnswer(key) }
+        return jobs.first
     }
 
     nonisolated(nonsending) public func attempt(_ action: Action, on id: UInt64) async throws(CoterieError) -> Outcome {
@@ -144,6 +160,31 @@ public struct QueueAPI {
         }
     }
 
+    /// Makes the first `count` buried jobs ready, and returns how many. It names each job, because a kick of the queue
+    /// takes delayed jobs once none is buried.
+    nonisolated(nonsending) public func retry(_ queue: String, count: Int) async throws(CoterieError) -> Int {
+        let list: JSONValue = try await client.query(.queueJobs(queue, state: .buried, limit: count))
+        let ids: [UInt64] = (list["jobs"]?.arrayValue ?? []).compactMap { $0["id"]?.intValue }.map { UInt64($0) }
+        // The commands are sent together, so that they share a log entry.
+        let results: [LoopFuture<Bool>] = ids.enumerated().map { [client, key] number, id in
+            LoopFuture(on: client.loop) { () throws(CoterieError) in
+                try await QueueAPI(client, key: key?.advanced(by: number)).send(.kickJob(id: id)) == .done
+            }
+        }
+        var total: Int = 0
+        for result in results where try await result.value() { total += 1 }
+        return total
+    }
+
+    /// Makes this job of the queue ready. Throws unless it is buried.
+    nonisolated(nonsending) public func retry(_ queue: String, job id: UInt64) async throws(CoterieError) {
+        let job: JSONValue = try await client.query(.jobStatistics(id))
+        guard job["tube"]?.stringValue == queue else { throw CoterieError(.notFound, "\(queue) has no job \(id)") }
+        guard job["state"] == "buried", try await send(.kickJob(id: id)) == .done else {
+            throw CoterieError(.conflict, "job \(id) is not buried", hint: "only a buried job can be retried")
+        }
+    }
+
     /// Pauses a queue; zero milliseconds end a pause. An unknown queue is an error, unless `creates` is set.
     nonisolated(nonsending) public func pause(_ queue: String, milliseconds: UInt64, creates: Bool)
         async throws(CoterieError)
@@ -184,8 +225,10 @@ public struct QueueAPI {
         case .release(let lease, let given, let delay):
             return .release(id: id, lease: lease, priority: try await priority(given, id), delayMilliseconds: delay)
         case .bury(let lease, let given): return .bury(id: id, lease: lease, priority: try await priority(given, id))
-        case .fail(let lease, let reason):
-            return .fail(id: id, lease: lease, JobFailure(exitCode: nil, reason: reason), delayMilliseconds: nil)
+        case .fail(let lease, let reason, let standardError, let delay):
+            let failure: JobFailure = JobFailure(exitCode: nil, reason: reason, standardError: standardError)
+            return .fail(id: id, lease: lease, failure, delayMilliseconds: delay)
+        case .giveBack(let lease, let delay): return .giveBack(id: id, lease: lease, delayMilliseconds: delay)
         case .touch(let lease): return .touch(id: id, lease: lease)
         case .cancel: return .cancel(id: id)
         }

@@ -4,6 +4,7 @@ import Client
 import EventLoop
 import Leases
 import Model
+import Protocol
 import Queues
 import Wire
 
@@ -12,9 +13,11 @@ extension Operation {
     private static let delay = APIField.optional("delayMilliseconds", .range(0, QueueLimits.milliseconds))
     private static let wait = APIField.optional("waitMilliseconds", .range(0, 3_600_000))
     private static let bodies: [APIField] = [.optional("body", .string), .optional("bodyBase64", .string)]
+    private static let reservedJob: [APIField] =
+        bodies + ["id", "lease", "priority", "ttrMilliseconds", "attempts"].map { APIField.required($0, .count) }
 
-    private static func jobList(_ fields: [APIField]) -> Content {
-        .json(.object([.required("jobs", .list(.object(fields), limit: QueueLimits.reserveCount))]))
+    private static func jobList(_ fields: [APIField], beside others: [APIField] = []) -> Content {
+        .json(.object([.required("jobs", .list(.object(fields), limit: QueueLimits.reserveCount))] + others))
     }
 
     static let queues: [Operation] = [
@@ -29,17 +32,29 @@ extension Operation {
         Operation(
             method: "POST", path: "/v1/queues/{queue}/reserve", summary: "Reserve jobs",
             body: .json(.object([.optional("count", .range(1, QueueLimits.reserveCount)), wait])),
-            response: jobList(
-                bodies
-                    + ["id", "lease", "priority", "ttrMilliseconds", "attempts"].map { APIField.required($0, .count) })
+            response: jobList(reservedJob)
         ) { try await $0.reserve() },
         Operation(
             method: "POST", path: "/v1/reservations", summary: "Finish, release, bury or touch reserved jobs",
-            body: jobList([
-                .required("id", .count), .required("lease", .range(0, Int64.max)),
-                .optional("action", .choice(["done", "release", "bury", "touch"])), priority, delay,
-            ]), response: jobList([.required("id", .count), .required("outcome", .choice(["ok", "buried", "lost"]))])
+            body: jobList(
+                [
+                    .required("id", .count), .required("lease", .range(0, Int64.max)),
+                    .optional("action", .choice(["done", "release", "bury", "touch", "giveBack"])), priority, delay,
+                    .optional("failure", .object([.required("reason", .string), .optional("standardError", .string)])),
+                ], beside: [.optional("next", .string)]),
+            response: jobList(
+                [.required("id", .count), .required("outcome", .choice(["ok", "buried", "lost"]))],
+                beside: [.optional("next", .nullable(.object(reservedJob)))])
         ) { try await $0.finish() },
+        Operation(
+            method: "GET", path: "/v1/queues/{queue}/peek/{job}", summary: "A job with its body and last failure",
+            response: .json(.document([]))
+        ) { try await $0.peek() },
+        Operation(
+            method: "POST", path: "/v1/queues/{queue}/retry", summary: "Make buried jobs ready",
+            body: .json(.object([.optional("id", .count), .optional("count", .range(1, QueueLimits.reserveCount))])),
+            response: .json(.object([.required("retried", .count)]))
+        ) { try await $0.retryBuried() },
     ]
 
     private static let token = Content.json(.object([.required("token", .count)]))
@@ -85,26 +100,35 @@ extension Call {
 
     fileprivate func reserve() async throws -> JSONValue {
         let jobs: [ReservedJob] = try await waiting {
-            try await QueueAPI(client, key: key).reserve(from: [name], count: body.count("count") ?? 1, wait: $0)
+            try await QueueAPI(client, key: key).reserve(
+                from: [name], count: body.count("count") ?? 1, wait: $0, holder: caller.holder)
         }
-        let documents: [JSONValue] = jobs.map { job in
-            let text = String(validating: job.body, as: UTF8.self)
-            return [
-                "id": JSONValue(job.id), "lease": JSONValue(job.lease), "priority": JSONValue(job.priority),
-                "ttrMilliseconds": JSONValue(job.ttrMilliseconds), "attempts": JSONValue(job.reserves),
-                (text == nil ? "bodyBase64" : "body"): .string(text ?? Base64.encode(job.body)),
-            ]
-        }
-        return ["jobs": .array(documents)]
+        return ["jobs": .array(jobs.map(Call.document(ofReserved:)))]
+    }
+
+    private static func document(ofReserved job: ReservedJob) -> JSONValue {
+        let text: String? = String(validating: job.body, as: UTF8.self)
+        return [
+            "id": JSONValue(job.id), "lease": JSONValue(job.lease), "priority": JSONValue(job.priority),
+            "ttrMilliseconds": JSONValue(job.ttrMilliseconds), "attempts": JSONValue(job.reserves),
+            (text == nil ? "bodyBase64" : "body"): .string(text ?? Base64.encode(job.body)),
+        ]
     }
 
     /// The commands are sent together, so that they share a log entry.
     fileprivate func finish() async throws -> JSONValue {
         let jobs = body.list("jobs")
+        let actions: [QueueAPI.Action] = try jobs.map(Call.action)
         let results: [LoopFuture<QueueAPI.Outcome>] = jobs.enumerated().map { [client, key] number, job in
             LoopFuture(on: loop) { () throws(CoterieError) in
                 try await QueueAPI(client, key: key?.advanced(by: number)).attempt(
-                    Call.action(job), on: job.number("id") ?? 0)
+                    actions[number], on: job.number("id") ?? 0)
+            }
+        }
+        let next: LoopFuture<ReservedJob?>? = body.string("next").map { [client, key, caller] queue in
+            LoopFuture(on: loop) { () throws(CoterieError) in
+                try await QueueAPI(client, key: key?.advanced(by: jobs.count)).reserveAhead(
+                    from: queue, holder: caller.holder)
             }
         }
         var outcomes: [JSONValue] = []
@@ -117,18 +141,49 @@ extension Call {
                 }
             outcomes.append(["id": job["id"] ?? .null, "outcome": outcome])
         }
-        return ["jobs": .array(outcomes)]
+        guard let next else { return ["jobs": .array(outcomes)] }
+        let reserved: ReservedJob? = try await next.value()
+        return ["jobs": .array(outcomes), "next": reserved.map(Call.document(ofReserved:)) ?? .null]
     }
 
-    private static func action(_ job: JSONValue) -> QueueAPI.Action {
+    private static func action(_ job: JSONValue) throws -> QueueAPI.Action {
         let lease: UInt64 = job.number("lease") ?? 0
         let priority: UInt32 = UInt32(job.number("priority") ?? 1_024)
-        return switch job.string("action") {
-        case "release":
-            .release(lease: lease, priority: priority, delayMilliseconds: job.number("delayMilliseconds") ?? 0)
+        let delay: UInt64 = job.number("delayMilliseconds") ?? 0
+        let action: String? = job.string("action")
+        if let failure = job["failure"] {
+            guard action == "release" || action == "bury", job["priority"] == nil else {
+                throw CoterieError(.badInput, "a failure needs the action release or bury, and no priority")
+            }
+            return .fail(
+                lease: lease, reason: failure.string("reason") ?? "",
+                standardError: Array((failure.string("standardError") ?? "").utf8),
+                delayMilliseconds: action == "bury" ? nil : delay)
+        }
+        return switch action {
+        case "release": .release(lease: lease, priority: priority, delayMilliseconds: delay)
         case "bury": .bury(lease: lease, priority: priority)
         case "touch": .touch(lease: lease)
+        case "giveBack": .giveBack(lease: lease, delayMilliseconds: delay)
         default: .delete(lease: lease)
+        }
+    }
+
+    fileprivate func peek() async throws -> JSONValue {
+        guard let id = UInt64(variables[1]) else { throw CoterieError(.badInput, "a job's id is a number") }
+        let job: JSONValue = try await client.query(.job(id))
+        guard job.string("tube") == name else { throw CoterieError(.notFound, "\(name) has no job \(id)") }
+        return job
+    }
+
+    fileprivate func retryBuried() async throws -> JSONValue {
+        let queues: QueueAPI = QueueAPI(client, key: key)
+        switch (body.number("id"), body.count("count")) {
+        case (let id?, nil):
+            try await queues.retry(name, job: id)
+            return ["retried": 1]
+        case (nil, let count?): return ["retried": JSONValue(try await queues.retry(name, count: count))]
+        default: throw CoterieError(.badInput, "give either id or count")
         }
     }
 
