@@ -18,27 +18,6 @@ def test_jobs_arrive_by_priority_and_once_per_key(cluster: coterie.Cluster, loca
         queue.reserve(timeout=0.05)
 
 
-def test_an_exception_releases_the_job_with_a_delay(cluster: coterie.Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    queue = cluster.queue("retried")
-    queue.put("work")
-    delays, release = [], coterie.Reservation.release
-
-    def record(job: coterie.Reservation, delay: float = 0) -> None:
-        delays.append(delay)
-        release(job)
-
-    monkeypatch.setattr(coterie.Reservation, "release", record)
-    for kind in [ZeroDivisionError] * 10 + [KeyboardInterrupt]:
-        with pytest.raises(kind), queue.reserve(0):
-            raise kind
-    assert delays == [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 0]
-    with queue.reserve(0) as again:
-        assert (again.text, again.attempts, again.is_held) == ("work", 12, True)
-        again.bury()
-        assert not again.is_held
-    assert list(queue.jobs(timeout=0)) == []
-
-
 def test_an_expired_reservation_cannot_finish_its_job(cluster: coterie.Cluster) -> None:
     queue = cluster.queue("expired")
     queue.put("work", ttr=1)

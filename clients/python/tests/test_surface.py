@@ -17,7 +17,7 @@ REPOSITORY = CLIENT.parents[1]
 LAYERS = [
     *("_errors", "_limit", "_limits", "_protocol", "_arrays", "_attributes", "_pickling", "_results", "_job_logs"),
     *("_files", "_state", "_replies", "_worker", "_connection", "_jobs", "_shipping", "_pools"),
-    *("_queues", "_locks", "_cluster", "_executor", "_pool", "_spare", "_joblib_growth", "joblib", "__init__"),
+    *("_reservations", "_queues", "_locks", "_cluster", "_executor", "_pool", "_spare", "_joblib_growth", "joblib", "__init__"),
 ]
 #: What the results of durable maps, and pickles of public objects, refer to. Every release must find these names.
 PICKLED = {

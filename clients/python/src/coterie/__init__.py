@@ -11,7 +11,8 @@ from ._job_logs import Checkpoint, LogChunk, PastAttempt, RunningShard
 from ._jobs._job import Job
 from ._locks import Lock
 from ._pool import Pool
-from ._queues import Queue, Reservation
+from ._queues import Queue, QueueCounts, QueuedJob
+from ._reservations._reservation import Reservation
 from ._results import ShardResult
 from ._state import _observed
 
@@ -31,6 +32,8 @@ __all__ = [
     "PastAttempt",
     "Pool",
     "Queue",
+    "QueueCounts",
+    "QueuedJob",
     "RemoteError",
     "Reservation",
     "RunningShard",

@@ -3,17 +3,48 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
 from typing import Any
 
-from ._connection._lease import Lease, is_in_time, now
 from ._connection._transport import Transport, milliseconds, segment, waits
-from ._errors import CoterieError, LeaseLost
+from ._errors import CoterieError
 from ._limits import BATCH_JOBS
+from ._reservations import _sigterm
+from ._reservations._ahead import JobAhead, give_back_ahead
+from ._reservations._reservation import Reservation, body_of
 
 _DEFAULT_PRIORITY = 1024
-#: As in `coterie work`, a job that has failed waits for a second, and twice as long after each further attempt, up to this.
-_MAX_BACKOFF_SECONDS = 300
+_STATES: tuple[str, ...] = ("ready", "reserved", "delayed", "buried")
+
+
+@dataclass(frozen=True)
+class QueueCounts:
+    """How many jobs a queue has in each state."""
+
+    ready: int
+    reserved: int
+    delayed: int
+    buried: int
+
+
+@dataclass(frozen=True)
+class QueuedJob:
+    """A job as it was in its queue. Looking at it reserves nothing."""
+
+    id: int
+    #: `ready`, `reserved`, `delayed` or `buried`.
+    state: str
+    body: bytes
+    priority: int
+    #: Why its last attempt failed, in one line. None if no failure is stored.
+    reason: str | None
+    #: The end of that attempt's traceback, or of a command's standard error.
+    error: str
+
+    @property
+    def text(self) -> str:
+        return self.body.decode("utf-8", "surrogateescape")
 
 
 class Queue:
@@ -22,6 +53,8 @@ class Queue:
     def __init__(self, transport: Transport, name: str) -> None:
         self.name = name
         self._transport, self._path = transport, f"/v1/queues/{segment(name)}"
+        # The threads that take the jobs may be unable to set the handler.
+        _sigterm.watch()
 
     def put(
         self, body: str | bytes, *, priority: int = _DEFAULT_PRIORITY, delay: float = 0, ttr: float = 60, key: str | None = None
@@ -37,91 +70,79 @@ class Queue:
         return self._put(jobs) if jobs else []
 
     def _put(self, jobs: list[dict[str, object]]) -> list[int]:
-        return [job["id"] for job in self._transport.call("POST", f"{self._path}/jobs", {"jobs": jobs}, once=True)["jobs"]]
+        return [job["id"] for job in self._call("POST", "/jobs", {"jobs": jobs})["jobs"]]
 
     def reserve(self, timeout: float | None = None) -> Reservation:
         """Takes the next job. Raises `TimeoutError` if none comes."""
-        for reservation in self.jobs(timeout):
+        if reservation := self._reserve(timeout, None):
             return reservation
         raise TimeoutError(f"the queue {self.name} had no job for {timeout} s")
 
     def jobs(self, timeout: float | None = None) -> Iterator[Reservation]:
         """Takes one job after another, until none comes for `timeout` seconds."""
-        while True:
-            for seconds in waits(timeout):
-                body = {"waitMilliseconds": milliseconds(seconds)}
+        ahead: JobAhead[Reservation] = JobAhead(self._transport, self.name)
+        try:
+            while reservation := ahead.take() or self._reserve(timeout, ahead):
+                ahead.begin(reservation)
+                yield reservation
+        finally:
+            ahead.close()
+
+    def _reserve(self, timeout: float | None, ahead: JobAhead[Reservation] | None) -> Reservation | None:
+        _sigterm.watch()
+        give_back_ahead(self.name)
+        for seconds in waits(timeout):
+            body: dict[str, int] = {"waitMilliseconds": milliseconds(seconds)}
+            with _sigterm.request(waits=seconds > 0):
                 if jobs := self._transport.call("POST", f"{self._path}/reserve", body, once=True, wait=seconds)["jobs"]:
-                    yield Reservation(self._transport, jobs[0])
-                    break
-            else:
-                return
+                    return Reservation(self._transport, self.name, jobs[0], ahead)
+        return None
+
+    def counts(self) -> QueueCounts:
+        """All are 0 for a queue that has never been used."""
+        statistics: dict[str, Any] = self._find("") or {}
+        return QueueCounts(*(statistics.get(f"current-jobs-{state}", 0) for state in _STATES))
+
+    def peek(self, id: int) -> QueuedJob:
+        """A job in any state, with its last failure. Raises `CoterieError` with the code `notFound` if it is gone."""
+        return _queued(self._call("GET", f"/peek/{id:d}"))
+
+    def buried(self, limit: int = 100) -> list[QueuedJob]:
+        """The buried jobs with their failures, in the order of their burial."""
+        listed: list[dict[str, Any]] = self._call("GET", f"/jobs/buried/{limit:d}")["jobs"]
+        # The list has no bodies, and somebody may retry or delete a job before it is read.
+        jobs: list[dict[str, Any] | None] = [self._find(f"/peek/{job['id']}") for job in listed]
+        return [_queued(job) for job in jobs if job and job["state"] == "buried"]
+
+    def retry(self, id: int | None = None) -> int:
+        """Makes this buried job ready again, or all that are buried now, and returns how many. Their attempts start afresh."""
+        if id is not None:
+            return int(self._call("POST", "/retry", {"id": id})["retried"])
+        # A worker may bury the jobs again at once, so the queue need never run out of them.
+        total: int = self.counts().buried
+        left: int = total
+        while left > 0 and (retried := self._call("POST", "/retry", {"count": min(left, BATCH_JOBS.maximum)})["retried"]):
+            left -= retried
+        return total - left
+
+    def _call(self, method: str, path: str, body: Mapping[str, object] | bytes = b"") -> Any:
+        give_back_ahead(self.name)
+        return self._transport.call(method, self._path + path, body, once=method == "POST")
+
+    def _find(self, path: str) -> dict[str, Any] | None:
+        try:
+            return dict(self._call("GET", path))
+        except CoterieError as error:
+            if error.code != "notFound":
+                raise
+            return None
+
+
+def _queued(job: dict[str, Any]) -> QueuedJob:
+    failure: dict[str, Any] = job.get("failure") or {}
+    return QueuedJob(job["id"], job["state"], body_of(job), job["priority"], failure.get("reason"), failure.get("standardError", ""))
 
 
 def _job(body: str | bytes, priority: int, delay: float, ttr: float) -> dict[str, object]:
     encoded = base64.b64encode(body.encode("utf-8", "surrogateescape") if isinstance(body, str) else body).decode()
     return {"bodyBase64": encoded, "priority": priority, "delayMilliseconds": milliseconds(delay), "ttrMilliseconds": milliseconds(ttr)}
-
-
-class Reservation:
-    """A reserved job. A `with` block renews it, then marks it done, or releases it with a backoff if the block raises an exception."""
-
-    def __init__(self, transport: Transport, job: dict[str, Any]) -> None:
-        self.id: int = job["id"]
-        self.attempts: int = job["attempts"]
-        self.body: bytes = base64.b64decode(job["bodyBase64"]) if "bodyBase64" in job else job["body"].encode()
-        self._transport, self._job, self._received = transport, job, now()
-        self._lease: Lease | None = None
-        self._has_ended = False
-
-    def __repr__(self) -> str:
-        return f"<coterie.Reservation {self.id}>"
-
-    def __enter__(self) -> Reservation:
-        self._lease = Lease(lambda timeout: self._act("touch", {}, timeout), self._job["ttrMilliseconds"] / 1000, self._received)
-        return self
-
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        if self._has_ended or self._lease and self._lease.is_inherited:
-            return
-        # Ctrl-C or an exit is not the job's fault.
-        delay = min(2 ** min(max(0, self.attempts - 1), 16), _MAX_BACKOFF_SECONDS) if kind and issubclass(kind, Exception) else 0
-        try:
-            self.done() if kind is None else self.release(delay)
-        except CoterieError:
-            if kind is None:
-                raise
-
-    @property
-    def is_held(self) -> bool:
-        """Ask before each piece of work: a job whose reservation cannot be renewed in time goes to another worker."""
-        if self._lease:
-            return self._lease.is_held
-        return not self._has_ended and is_in_time(self._received, self._job["ttrMilliseconds"] / 1000)
-
-    @property
-    def text(self) -> str:
-        return self.body.decode("utf-8", "surrogateescape")
-
-    def done(self) -> None:
-        """Deletes the job. Like `release` and `bury`, raises `LeaseLost` if the reservation had ended."""
-        self._end("done", {})
-
-    def release(self, delay: float = 0) -> None:
-        """Returns the job to its queue."""
-        self._end("release", {"priority": self._job["priority"], "delayMilliseconds": milliseconds(delay)})
-
-    def bury(self) -> None:
-        """Sets the job aside until somebody kicks it."""
-        self._end("bury", {"priority": self._job["priority"]})
-
-    def _end(self, action: str, fields: dict[str, object]) -> None:
-        self._has_ended = True
-        if self._lease:
-            self._lease.end()
-        if not self._act(action, fields, None):
-            raise LeaseLost("conflict", f"the reservation of job {self.id} has ended, so another worker may run it")
-
-    def _act(self, action: str, fields: dict[str, object], timeout: float | None) -> bool:
-        body = {"jobs": [{"id": self.id, "lease": self._job["lease"], "action": action} | fields]}
-        answer = self._transport.call("POST", "/v1/reservations", body, once=action != "touch", timeout=timeout)
-        return bool(answer["jobs"][0]["outcome"] != "lost")
