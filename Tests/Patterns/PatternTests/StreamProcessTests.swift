@@ -138,6 +138,15 @@ private final class Driven {
         #expect(run.ids.isEmpty && exit.unanswered == [0])
     }
 
+    @Test func anAnswerInPiecesMayExceedTheLimitOfAFrame() throws {
+        let answers = #"\200\0\0\3abc\200\0\0\2de\0\0\0\1f\0\0\0\1g"#
+        let run = try Driven("head -c 10 >/dev/null; printf '\(answers)'; exec cat", .frames, sizeLimit: 3)
+        run.child.onPiece = { [unowned run] in run.answers.append($0) }
+        try run.send("a", "b")
+        try run.wait { run.ids.count == 2 }
+        #expect(run.texts == ["abc", "de", "f", "g"] && run.ids == [0, 1])
+    }
+
     @Test func framesHaveALimit() throws {
         let run = try Driven("head -c 5 >/dev/null; echo hello; exec cat", .frames, sizeLimit: 1_000)
         #expect(throws: CoterieError.self) { try run.child.send(9, [UInt8](repeating: 0, count: 1_001)) }

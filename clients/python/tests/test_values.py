@@ -100,9 +100,10 @@ def test_a_large_argument_and_result_keep_the_workers_and_run_once(pool: coterie
 
 def test_writes_to_a_shared_array_have_the_effects_of_a_process_pool(local: LocalCluster, tmp_path: Path) -> None:
     script = """
-        import concurrent.futures, coterie, numpy, warnings
+        import concurrent.futures, coterie, logging, numpy, warnings
 
         warnings.filterwarnings("ignore", ".* is copied for each call")
+        logging.disable()  # NumPy may be shipped.
         TABLE = numpy.zeros(200_000)
 
         def change(first, second, index):
@@ -134,9 +135,10 @@ def test_writes_to_a_shared_array_have_the_effects_of_a_process_pool(local: Loca
 
 def test_a_joblib_loop_reads_an_array_once_and_the_next_loop_sees_its_changes(local: LocalCluster, tmp_path: Path) -> None:
     script = """
-        import coterie.joblib, joblib, numpy
+        import coterie.joblib, joblib, logging, numpy
         from coterie._state._values import Store
 
+        logging.disable()  # NumPy may be shipped.
         hashed, add = [], Store.add
         Store.add = lambda self, data: hashed.append(len(data)) or add(self, data)
 

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from bench.options import parse_with_previous
-from bench.wide import files, helpers, interfaces, links, notebook, pods, python, queues, reruns, shards, ssh, tables
+from bench.wide import files, helpers, interfaces, links, links_python, notebook, pods, python, queues, reruns, shards, ssh, tables
 from bench.wide.case import Case, Result, Side, measure
 from bench.wide.desk import LARGE, SMALL, Desk
 from bench.wide.meter import new_meter
@@ -35,6 +35,7 @@ AREAS: dict[Area, list[str]] = {
     helpers.cases: ["sidecar", "adapter", "ambassador"],
     ssh.cases: ["ssh", "up"],
     links.cases: ["links"],
+    links_python.cases: ["shared"],
 }
 
 
@@ -88,7 +89,7 @@ def main() -> int:
     require_root()
     install_packages("bench-wide")
     areas = [area for area, words in AREAS.items() if any(fnmatch.filter(words, pattern.partition(".")[0]) for pattern in options.only)]
-    if python.cases in areas or queues.cases in areas:
+    if not {python.cases, queues.cases, links_python.cases}.isdisjoint(areas):
         notebook.install()
     isolate()
     load, results, errors = os.getloadavg()[0], list[Result](), dict[str, str]()

@@ -5,7 +5,7 @@ import subprocess
 from collections.abc import Callable
 
 from bench.options import python_client
-from bench.python import CLIENT, SEARCH_PACKAGES
+from bench.python import CLIENT, DASK_VERSION, SEARCH_PACKAGES
 from bench.wide.desk import TIMEOUT, Desk
 from bench.wide.meter import Meter
 from cluster import REPOSITORY, Failure
@@ -22,7 +22,7 @@ for _line in sys.stdin:
 
 
 def install() -> None:
-    packages = [*(CLIENT / "pinned.txt").read_text().split(), *(name for name in SEARCH_PACKAGES if name.startswith(("numpy", "joblib")))]
+    packages = [*(CLIENT / "pinned.txt").read_text().split(), f"distributed=={DASK_VERSION}", *SEARCH_PACKAGES]
     subprocess.run([REPOSITORY / "scripts/lib/install-tools", ENVIRONMENT, *packages], check=True, timeout=TIMEOUT)
 
 
@@ -36,8 +36,8 @@ def add_client(desk: Desk) -> None:
 class Notebook:
     def __init__(self, desk: Desk, meter: Meter, setup: str) -> None:
         with meter.counting():
-            self.process = subprocess.Popen([PYTHON, "kernel.py"], cwd=desk.directory / "notebook", env=desk.client.environment,
-                                            stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+            self.process = subprocess.Popen([*desk.client.program[:-1], PYTHON, "kernel.py"], cwd=desk.directory / "notebook",
+                                            env=desk.client.environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         desk.cleanup.callback(self.process.communicate, timeout=TIMEOUT)
         self.run(setup)
 
