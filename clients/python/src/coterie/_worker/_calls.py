@@ -40,6 +40,7 @@ from .._protocol import (
 from .._state import _definitions, _inherited, _spawn
 from . import _main_module
 from ._arrivals import Arrivals
+from ._correction import CORRECTION, Correction
 from ._imports import Imports, Originals
 from ._looks import Looks
 from ._value_files import ValueFiles, ValueMissing
@@ -159,6 +160,7 @@ class CallRunner:
         """Runs the initializer. If that fails, every call fails with its exception."""
         self._imports, self._pickler = imports, DurablePickler if start.is_durable else ResultPickler
         self._values = ValueFiles()
+        self._parts = Correction(CORRECTION, self._load, self._values).parts if os.path.exists(CORRECTION) else self._load
         #: The definitions of the last call: as they arrived, and with their large values filled in.
         self._definitions: tuple[Received, bytes] = b"", b""
         #: The pickles of the batch's previous callable, and that callable, if it is a global function.
@@ -220,7 +222,7 @@ class CallRunner:
 
     def _call(self, definitions: Received, function: Received, arguments: Received, modules: Sequence[str]) -> list[Bytes]:
         with self._loading():
-            parts = self._load(definitions, function, arguments)
+            parts = self._parts(definitions, function, arguments)
         _inherited.set_numpy_errors(self._numpy_errors, modules)
         # `Executor.start` sends `int`. It must not use up the check, because only later calls may bring changed objects along.
         with contextlib.nullcontext() if parts[0] is int else self._arrivals:
