@@ -2,14 +2,16 @@
 // input nor result is stored or committed. If the connection ends, the root drops its direct shards, and the client
 // sends the unanswered ones again.
 //
-//     client ─ open ─▶ root ─ opened ─▶ client ─ shard… ─▶ root ─ head body… ─▶ client
+//     client ─ open ─▶ root ─ opened ─▶ client ─ body… shard ─▶ root ─ head body… ─▶ client
 import Model
 import ScatterJobs
 import Wire
 
 public enum DirectShards {
     /// The largest input of one direct shard, in bytes.
-    public static let inputLimit: Int = 256 << 10
+    public static let inputLimit: Int = 8 << 20
+    /// The most input in one message.
+    public static let pieceBytes: Int = 256 << 10
     /// The shard numbers that a root and its leaves use for direct shards. No stored shard has such a number.
     public static let numbers: ClosedRange<Int> = ScatterGatherSpec.shardLimit + 1...GatherProgress.shardLimit
 }
@@ -33,6 +35,7 @@ public enum DirectMessage: Hashable, Sendable {
     /// Begins the answer for a shard. If the state is `cancelled`, the client must send the shard again as ordinary
     /// stored input.
     case head(ShardResult)
+    /// From the root: a piece of the answer. From the client: a piece of input, which the next `shard` ends.
     case body([UInt8])
 
     func encode(into writer: inout ByteWriter) {
@@ -63,7 +66,7 @@ public enum DirectMessage: Hashable, Sendable {
         case 2: self = .opened(epoch: try reader.natural(max: 1 << 44))
         case 3:
             let number: Int = try reader.natural(max: ScatterGatherSpec.shardLimit)
-            self = .shard(number, Array(try reader.slice(max: DirectShards.inputLimit)))
+            self = .shard(number, Array(try reader.slice(max: DirectShards.pieceBytes)))
         case 4: self = .head(try ShardResult(decoding: &reader))
         case 5: self = .body(Array(reader.rest()))
         default: throw .invalid(at: at, what: "direct message")

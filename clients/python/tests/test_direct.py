@@ -4,6 +4,7 @@ import itertools
 import os
 import signal
 import time
+import zlib
 from collections.abc import Iterator
 from typing import Any
 
@@ -33,17 +34,18 @@ def stored(job: coterie.Job) -> int:
     return int(job.status()["shards"]["total"])
 
 
-def test_only_new_large_or_copied_batches_are_stored(cluster: coterie.Cluster) -> None:
+def test_only_new_or_copied_batches_are_stored(cluster: coterie.Cluster) -> None:
     with coterie.Executor(2, cluster=cluster) as pool:
         job = job_of(pool, cluster)
         assert [pool.submit(eval, f"{n} ** 2", {}).result(TIMEOUT) for n in range(20)] == [n**2 for n in range(20)]
         assert list(pool.map(eval, map(str, range(3000)), timeout=TIMEOUT)) == list(range(3000))
         assert pool.submit(eval, "bytes(range(256)) * 40_000", {}).result(TIMEOUT) == bytes(range(256)) * 40_000
         assert isinstance(pool.submit(eval, "__import__('os')._exit(1)", {}).exception(TIMEOUT), coterie.WorkerCrashed)
+        for data in map(os.urandom, (2_000_000, _direct.SHARD_BYTES)):
+            assert pool.submit(eval, "__import__('zlib').crc32(x)", {"x": data}).result(TIMEOUT) == zlib.crc32(data)
         assert stored(job) == 1
-        assert pool.submit(eval, "len(x)", {"x": bytes(_direct.SHARD_BYTES)}).result(TIMEOUT) == _direct.SHARD_BYTES
         assert pool.submit(abs, -1).result(TIMEOUT) == 1
-        until(lambda: stored(job) == 3)
+        until(lambda: stored(job) == 2)
     with coterie.Executor(1, cluster=cluster, copies=2) as pool:
         jobs = [pool.submit(os.getenv, "COTERIE_JOB").result(TIMEOUT) for _ in range(5)]
         assert stored(cluster.job(str(jobs[0]))) == 5
@@ -110,7 +112,8 @@ def test_a_busy_map_returns_to_the_direct_path(cluster: coterie.Cluster, monkeyp
         assert stored(job) - before < 50
 
 
-def test_quick_calls_do_not_wait_for_a_stored_one_that_turns_slow(cluster: coterie.Cluster) -> None:
+def test_quick_calls_do_not_wait_for_a_stored_one_that_turns_slow(cluster: coterie.Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_direct, "SHARD_BYTES", 256 << 10)
     pool = coterie.Executor(2, cluster=cluster)
     try:
         job_of(pool, cluster)

@@ -116,7 +116,7 @@ def test_writes_to_a_shared_array_have_the_effects_of_a_process_pool(local: Loca
             return int(TABLE[0])
 
         def run(pool):
-            for size in (10_000, 100_000, 1_000_000):  # In its batch, in a common pack, and in a pack of its own.
+            for size in (10_000, 300_000, 1_000_000):  # In its batch, in a common pack, and in a pack of its own.
                 array = numpy.arange(size, dtype=float)
                 for other in (array, array.copy(), array[:]):
                     for step in range(3):

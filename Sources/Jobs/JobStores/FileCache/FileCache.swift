@@ -38,6 +38,7 @@ package final class FileCache: ReplicaStore {
     private static let mountRetryInterval = TimeSpan.seconds(600)
     /// How long a value's holders may be away. Its client can send it again, so they are not awaited for good.
     private static let valueTimeout: TimeSpan = .seconds(20)
+    private static let largeValueBytes: Int = 32 << 20
 
     package let loop: EventLoop
     let disk: FileCacheDisk
@@ -170,6 +171,7 @@ package final class FileCache: ReplicaStore {
             let revised: String? = earlier.flatMap { names.contains($0) ? nil : disk.begin(name, from: $0) }
             var layer: String = if let revised { revised } else { try disk.begin(name, bytes: blobs.archiveBytes) }
             fetch(name, of: job) { [self] handle throws(CoterieError) in
+                defer { loop.blocking(trimHeap) { _ in } }
                 if revised != nil {
                     if let listing = await disk.listing(of: name),
                         (try? await unpack(blobs, of: handle, as: name, into: layer, over: listing)) != nil
@@ -194,6 +196,8 @@ package final class FileCache: ReplicaStore {
         if verdict == .fits, disk.entries[name] == nil {
             let layer: String = try disk.begin(name, bytes: value.size)
             fetch(name, of: job) { [self] handle throws(CoterieError) in
+                // Small values come often, and would each have to get their buffers from the system again.
+                defer { if value.size >= FileCache.largeValueBytes { loop.blocking(trimHeap) { _ in } } }
                 handle.dataTimeout = FileCache.valueTimeout
                 try await handle.fetch(value, into: layer + "/" + value.name)
                 try await disk.complete(name)
@@ -213,7 +217,6 @@ package final class FileCache: ReplicaStore {
                 handle.close()
                 fetches[name] = nil
                 if !disk.isComplete(name) { disk.remove(name) }
-                loop.blocking(trimHeap) { _ in }
                 changed.signal()
             }
             await disk.awaitRemovals()

@@ -27,6 +27,8 @@ final class DirectBroker {
         /// How much of the first answer's body has been sent; nil before its head.
         var sent: Int?
         var awaitsDrain: Bool = false
+        /// The beginning of the next shard's input.
+        var input: [UInt8] = []
 
         init(_ link: LeafLink) { self.link = link }
     }
@@ -61,9 +63,15 @@ final class DirectBroker {
             return true
         case .shard(let number, let input):
             guard let client = clients[link.id], client.answers.count < DirectBroker.limit.shards else { return false }
-            add(Shard(client: link.id, number: number, input: input), for: client)
+            add(Shard(client: link.id, number: number, input: exchange(&client.input, with: []) + input), for: client)
             return true
-        case .opened, .head, .body: return false
+        case .body(let piece):
+            guard let client = clients[link.id], client.input.count + piece.count < DirectShards.inputLimit else {
+                return false
+            }
+            client.input += piece
+            return true
+        case .opened, .head: return false
         }
     }
 

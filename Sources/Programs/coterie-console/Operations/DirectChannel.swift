@@ -29,7 +29,7 @@ extension Operation {
 }
 
 extension Call {
-    private static let directBodyLimit: Int = 4 << 20
+    private static let directBodyLimit: Int = DirectShards.inputLimit + 4
 
     fileprivate func serveChannel(_ handle: JobHandle) async throws {
         guard !parameters.isSet("mine") || handle.job.owner == caller.owner else {
@@ -62,11 +62,7 @@ extension Call {
         guard first + shards.count <= ScatterGatherSpec.shardLimit else {
             throw CoterieError(.badInput, "the numbers of direct shards are below \(ScatterGatherSpec.shardLimit)")
         }
-        guard shards.allSatisfy({ $0.count <= DirectShards.inputLimit }) else {
-            throw CoterieError(
-                .tooLarge, "a direct shard has at most \(DirectShards.inputLimit >> 10) KiB", hint: "append it instead")
-        }
-        for (number, shard) in zip(first..., shards) { try await channel.send(.shard(number, Array(shard))) }
+        for (number, shard) in zip(first..., shards) { try await channel.send(shard, as: number) }
         return .object([])
     }
 }
@@ -114,10 +110,15 @@ final class DirectChannel {
         handle.follow()
     }
 
-    fileprivate func send(_ message: DirectMessage) async throws(CoterieError) {
+    fileprivate func send(_ input: ArraySlice<UInt8>, as number: Int) async throws(CoterieError) {
         while stream?.isCongested == true { await drained.wait() }
         guard let stream else { throw DirectChannel.closed }
-        stream.write(GatherMessage.direct(message).encoded)
+        var rest: ArraySlice<UInt8> = input
+        while rest.count > DirectShards.pieceBytes {
+            stream.write(GatherMessage.direct(.body(Array(rest.prefix(DirectShards.pieceBytes)))).encoded)
+            rest = rest.dropFirst(DirectShards.pieceBytes)
+        }
+        stream.write(GatherMessage.direct(.shard(number, Array(rest))).encoded)
     }
 
     /// The next bytes for the client; nil at the end.

@@ -14,8 +14,8 @@ from .._errors import CoterieError
 from .._protocol import STREAM_BYTES, Location
 from .._state._values import Value, total_size
 
-#: Values that no other call has travel in their batch if they are no more than this. It is then still a direct shard.
-_ATTACHED_BYTES = 192 << 10
+#: The values that only one call has travel in its batch if they are no more than this. A direct shard is several times cheaper.
+_ATTACHED_BYTES = 2 << 20
 #: A node fetches a whole pack for one of its values, so one of this size gets its own.
 _ALONE_BYTES = 4 << 20
 #: Suits all processors' vector instructions.
@@ -78,15 +78,17 @@ class Delivery:
         packs, self._unsent = self._unsent, []
         return packs
 
-    def place(self, values: list[Value]) -> tuple[dict[str, bytes | Location], list[Pack]]:
-        """Returns the `Batch.values` for these values, and the packs that the batch needs."""
+    def place(self, calls: list[tuple[Value, ...]]) -> tuple[dict[str, bytes | Location], list[Pack]]:
+        """Returns the `Batch.values` for calls with these values, and the packs that the batch needs."""
+        values = list(dict.fromkeys(value for call in calls for value in call))
+        packed = {value for call in calls if total_size(each for each in call if not each.is_shared) > _ATTACHED_BYTES for value in call}
         lacking = [value for value in values if value.digest not in self._homes]
         # A cluster that takes no packs is asked all the same for what no batch can hold, so that the calls fail with its reason.
         if self._takes_packs or total_size(lacking) > STREAM_BYTES:
             shared = [value for value in lacking if value.size < _ALONE_BYTES and value.is_shared]
-            own = [value for value in lacking if value.size < _ALONE_BYTES and not value.is_shared]
+            own = [value for value in lacking if value.size < _ALONE_BYTES and not value.is_shared and value in packed]
             alone = [[value] for value in lacking if value.size >= _ALONE_BYTES]
-            for members in filter(None, [*alone, shared, own if total_size(own) > _ATTACHED_BYTES else []]):
+            for members in filter(None, [*alone, shared, own]):
                 self._add(Pack.of(members))
         places: dict[str, bytes | Location] = {}
         used: dict[Pack, None] = {}

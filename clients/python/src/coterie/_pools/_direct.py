@@ -11,9 +11,11 @@ from .._jobs._result_stream import RecordReader
 if TYPE_CHECKING:
     from ._lane import Lane
 
-#: The most bytes of one shard, and of one request.
-SHARD_BYTES = 256 << 10
+#: The most bytes of one shard, and of a request with several.
+SHARD_BYTES = 8 << 20
 REQUEST_BYTES = 4 << 20
+#: A root declines shards while it has this many bytes of unanswered ones.
+OPEN_BYTES = 32 << 20
 
 
 def send(transport: Transport, path: str, channel: str, first: int, frames: list[bytes]) -> None:

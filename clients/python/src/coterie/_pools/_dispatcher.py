@@ -192,7 +192,7 @@ class Dispatcher:
 
     def _send(self, groups: list[Group]) -> None:
         lane = self._lane_for(groups[0].code)
-        values, groups[0].packs = lane.delivery.place(list(dict.fromkeys(value for group in groups for value in group.values)))
+        values, groups[0].packs = lane.delivery.place([group.values for group in groups])
         forecast = groups[0].forecast = self._backlog.forecast(groups[0])
         groups[0].ticket = _pids.tickets.take(self.workers)
         calls = [(group.definitions, group.function, arguments) for group in groups for arguments in group.arguments]

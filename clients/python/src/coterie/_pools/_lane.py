@@ -1,6 +1,6 @@
 """A lane is one scatter job of an executor, with threads that send its batches, read their replies, and follow the output of slow ones.
 
-A quick and small batch is a direct shard. If its channel is lost, it is stored. The root runs direct shards first, so none is sent while
+A quick batch is a direct shard. If its channel is lost, it is stored. The root runs direct shards first, so none is sent while
 a stored one is unanswered. A busy map would then store its batches for ever, so they are held back until the stored ones are answered.
 """
 
@@ -132,7 +132,8 @@ class Lane:
         stored = [load for key, load in self.loads.items() if key >= 0]
         # Holding a batch back costs little if each worker has a stored one, and all of those are quick.
         may_wait = self._held or len(stored) >= workers and max(stored) == 1
-        if is_quick and self.channel and len(batch) <= _direct.SHARD_BYTES and (not stored or may_wait):
+        fits = len(batch) <= min(_direct.SHARD_BYTES, _direct.OPEN_BYTES - sum(map(len, self._direct.values())))
+        if is_quick and self.channel and fits and (not stored or may_wait):
             key = ~self._direct_count
             self._direct[self._direct_count] = frame
             (self._held if stored else self._direct_outbox).append(self._direct_count)
