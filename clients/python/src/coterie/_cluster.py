@@ -27,10 +27,12 @@ from ._jobs._default_rules import given_strict, is_strict_by_default
 from ._jobs._feeding import opening
 from ._jobs._job import Job, job_fields, job_path
 from ._jobs._keywords import DEFAULT_WITH_INPUT, DEFAULT_WITHOUT_INPUT, INPUT_PARAMETERS, SHARDERS, Submitter
+from ._jobs._map_results import is_map
 from ._jobs._pieces import send
 from ._limits import SHARDS
 from ._locks import Lock
 from ._pools._durable import Maps
+from ._pools._map_job import MapJob
 from ._queues import Queue
 
 
@@ -234,7 +236,7 @@ class Cluster(Submitter, Maps):
         return [self._job(status) for status in self._transport.patient().call("GET", "/v1/gathers")["gathers"]]
 
     def _job(self, status: Mapping[str, Any]) -> Job:
-        return Job(self._transport, status["id"])
+        return (MapJob if is_map(status) else Job)(self._transport, status["id"])
 
     def queue(self, name: str) -> Queue:
         return Queue(self._transport, name)

@@ -17,14 +17,15 @@ from .._jobs._progress import load_tqdm
 from .._jobs._titles import function_name, job_id, titled
 from .._limits import SHARDS
 from .._protocol import FRAME, STREAM_BYTES, VALUES, Batch, encode
-from .._shipping import _python_check
-from .._shipping._cache_files import cache_files
+from .._shipping import _correcting, _python_check
+from .._shipping._cache_files import RECORD, cache_files
 from .._shipping._environment import Environment
 from .._shipping._layers import opening_with
 from .._shipping._options import WorkerOptions
 from .._shipping._packing import PackedFunction
 from .._state._values import Part, Value, total_size
 from ._batching import MAX_BYTES
+from ._map_job import MapJob
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -84,6 +85,7 @@ class Maps:
         selection = environment.packages.selection()
         tree, uploads = environment.tree(code, selection, ()), Uploads()
         uploads.add(tree.values())
+        tree[RECORD] = _correcting.record(environment, options, code, selection)
         if cache:
             tree |= cache_files(fn, function.globals, environment.packer, code, tree)
         with (
@@ -96,7 +98,7 @@ class Maps:
                 job._transport.call("POST", f"{job._path}/shards", b"".join(frames), query={"first": first})
                 first += len(frames)
             job._transport.call("POST", f"{job._path}/shards", query={"first": first, "end": 1})
-        submitted = Job(self._transport, job.id)
+        submitted = MapJob(self._transport, job.id)
         submitted._shows_progress = progress
         return submitted
 
