@@ -18,6 +18,7 @@ from typing import Any
 
 from . import _errors
 from ._executor import Executor
+from ._jobs._titles import function_name
 from ._pools._batching import Result
 from ._pools._pool_results import PoolResults
 from ._pools._submission import Submission
@@ -251,6 +252,11 @@ class Pool(multiprocessing.pool.Pool):
     def _pool(self) -> range:
         """The base class sizes chunks by its length."""
         return range(self._processes)
+
+    def _map_async(self, func: Callable[..., object], *args: Any, **keywords: Any) -> Any:
+        """The base class asks for the number of workers, which starts their job, before it submits the function."""
+        self._executor._dispatcher.title = function_name(func)
+        return _BASE["Pool"]._map_async(self, func, *args, **keywords)
 
     def __repr__(self) -> str:
         return f"<coterie.Pool state={self._state}>"

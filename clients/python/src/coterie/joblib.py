@@ -23,6 +23,7 @@ from joblib.parallel import BatchedCalls, ParallelBackendBase
 from ._executor import Executor
 from ._joblib_growth import growing
 from ._pools._batching import TimedFuture, next_size
+from ._pools._joblib_title import loop_name
 from ._shipping._loop_arrays import LoopArrays
 from ._spare import Spare
 
@@ -83,6 +84,7 @@ class CoterieBackend(ParallelBackendBase):  # type: ignore[misc]
                 raise ValueError("this loop uses workers that have started already: pass the initializer to their executor")
             self._loops += 1
         try:
+            self._pool._dispatcher.title = loop_name(parallel)
             self._size = self._pool.start()
         except BaseException:
             self._has_failed = True

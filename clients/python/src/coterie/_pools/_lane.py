@@ -19,6 +19,7 @@ from .._files._archive import Tree
 from .._jobs._feeding import KEEPALIVE_SECONDS, FedJob, discard, is_abandoned
 from .._jobs._job import Job, job_path
 from .._jobs._result_stream import ResultStream
+from .._jobs._titles import job_id, titled
 from .._limits import SHARDS
 from .._protocol import FRAME, LEAF, STREAM_BYTES
 from .._replies._printing import RELAY_SECONDS
@@ -81,6 +82,7 @@ class Lane:
         self._owner, self._transport = owner, owner.transport.patient()
         self.options, self.delivery = options, delivery
         self._files = files
+        self._title: str = owner.title
         self._changed = threading.Condition(owner.lock)
         self._inherited = delivery.take_unsent()
         self._outbox: list[bytes] = []
@@ -221,7 +223,8 @@ class Lane:
             self._owner._on_end(self)
 
     def _send_batches(self) -> None:
-        options = {**self.options, "leaf": LEAF, "keep": "1h", "streamLeaf": True, "frames": True, "unordered": True}
+        options = {**self.options, "name": job_id(self._title), "leaf": titled(LEAF, self._title), "keep": "1h"}
+        options |= {"streamLeaf": True, "frames": True, "unordered": True}
         with self._owner.uploading, opening_with(self._transport, options, *self._files()) as job:
             # The job from which these come is deleted once the lock is free.
             for pack in self._inherited:

@@ -7,6 +7,7 @@ import time
 from collections.abc import Hashable
 from typing import Any
 
+from .._jobs._titles import function_name
 from .._shipping._packing import PackedFunction
 from .._state._values import total_size
 from ._batching import Group, Receiver, fail
@@ -31,6 +32,8 @@ class Submission:
     ) -> None:
         self._dispatcher, self._key, self._function, self._receiver = dispatcher, (_cost_key(timed), chunksize), function, receiver
         self._timed = timed
+        if timed is not int:  # `Executor.start` sends `int`.
+            dispatcher.title = function_name(timed)
         self._lock = threading.RLock()
         self._groups: list[Group] = []
         #: The last group, if the next call can join it.
