@@ -124,9 +124,11 @@ def _pickled(function: Callable[..., object], environment: Environment, known: M
     for token, place in known["classes"].items():
         # A class that a function defines cannot be looked up, but the corrected function may use it.
         found = [kinds[place]] if place in kinds else [kind for kind in packer.classes if (kind.__module__, kind.__qualname__) == place]
-        if found and max(len(found), places.count(place)) > 1:
+        if not found:
+            continue
+        if len(found) > 1 or places.count(place) > 1:
             raise CoterieError("conflict", f"several classes are named {place[1]}, so it is unclear which one the items have", _AGAIN)
-        successors |= {token: packer.token(kind) for kind in found}
+        successors[token] = packer.token(found[0])
     return Corrected(flatten(packed.definitions), flatten(packed.function), successors)
 
 
