@@ -1,5 +1,6 @@
 """Retrying a map with a corrected function."""
 
+import pickle
 import sys
 import time
 from pathlib import Path
@@ -47,6 +48,20 @@ def test_items_keep_a_local_class(cluster: coterie.Cluster) -> None:
     job.wait(TIMEOUT)
     job.retry(lambda item: isinstance(item, Item))
     assert job.values(TIMEOUT) == [True]
+
+
+def test_arrays_in_the_items_and_the_function_arrive(cluster: coterie.Cluster) -> None:
+    class Memory(bytearray):
+        """Pickles as a buffer, like an array."""
+
+        def __reduce_ex__(self, _: object) -> tuple[object, ...]:
+            return bytearray, (pickle.PickleBuffer(self),)
+
+    old, item, new = (Memory([value] * 300_000) for value in (1, 2, 3))
+    job = cluster.map(lambda each: old[0] // 0, [item], max_workers=1)
+    job.wait(TIMEOUT)
+    job.retry(lambda each: (each[-1], new[-1]))
+    assert job.values(TIMEOUT) == [(2, 3)]
 
 
 SUBMIT = """

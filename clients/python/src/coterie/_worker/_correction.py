@@ -14,25 +14,27 @@ from typing import Any, NamedTuple
 from .._pickling import PLAIN_START, classes, load_parts
 from .._protocol import DIRECTORY, Received
 from .._state import _definitions
+from ._value_files import ValueFiles
 
 CORRECTION = f"{DIRECTORY}/correction"
 _LOST = "the item is stored together with the map's earlier function, which cannot be loaded any more"
 
 
 class Corrected(NamedTuple):
-    definitions: bytes
+    #: Each of the two is a pickle with its buffers.
+    definitions: tuple[bytes, list[bytes]]
     #: Unpickles as a list of the callable and of the script's definitions that the items may use.
-    function: bytes
+    function: tuple[bytes, list[bytes]]
     #: For the token of each earlier class, that of the class which has its name now.
     successors: dict[int, int]
 
 
 class Correction:
-    def __init__(self, path: str, load: Callable[[Received, Received, Received], list[Any]], join: Callable[..., bytes]) -> None:
-        """`load` returns the callable and the arguments of a shard's call, and `join` the bytes of its pickles."""
+    def __init__(self, path: str, load: Callable[[Received, Received, Received], list[Any]], values: ValueFiles) -> None:
+        """`load` returns the callable and the arguments of a shard's call."""
         with open(path, "rb") as file:
             self._corrected: Corrected = pickle.load(file)
-        self._load, self._join = load, join
+        self._load, self._values = load, values
         #: The earlier definitions that were installed last. None before the first call.
         self._earlier: Received | None = None
         #: The earlier classes whose tokens lead to their successors.
@@ -52,10 +54,12 @@ class Correction:
                 loaded = self._load(b"", function, arguments)[1]
             except Exception as error:
                 self._install(b"")
-                if (stand_in := _stand_in(self._join(function), self._join(arguments))) is None:
+                data = self._values.join(arguments)
+                if (stand_in := _stand_in(self._values.join(function), data)) is None:
                     raise pickle.UnpicklingError(f"{_LOST}: keep what that has used, or submit the map again") from error
-                loaded = load_parts(stand_in + self._join(arguments), 2)[1]
-        return [load_parts(self._corrected.function, 1)[0][0], loaded]
+                loaded = load_parts(stand_in + data, 2, self._values.buffers(arguments))[1]
+        data, buffers = self._corrected.function
+        return [load_parts(data, 1, map(bytearray, buffers))[0][0], loaded]
 
     def _restore(self) -> None:
         classes.update(self._replaced)
@@ -64,7 +68,8 @@ class Correction:
     def _install(self, earlier: Received) -> None:
         if earlier != self._earlier:
             self._restore()
-            _definitions.install(self._corrected.definitions)
+            data, buffers = self._corrected.definitions
+            _definitions.install(data, lambda: map(bytearray, buffers))
             self._replaced = {old: classes[old] for old in self._corrected.successors if old in classes}
             classes.update({old: classes[new] for old, new in self._corrected.successors.items() if new in classes})
             self._earlier = earlier
