@@ -48,7 +48,7 @@ from coterie._shipping._packing import PackedFunction, Packer
 from coterie._state._values import flatten, join
 for _ in range(2):
     function = PackedFunction(Packer(is_stable=True), functools.partial(work, default=None))
-    print(hashlib.sha256(flatten(join(function.function, *function.call(((Square(3), set("ghijkl")), {}))))).hexdigest())
+    print(hashlib.sha256(flatten(join(function.function, *function.call(((Square(3), set("ghijkl")), {}))))[0]).hexdigest())
 """
 
 

@@ -15,7 +15,8 @@ from clusters import CLIENT, TIMEOUT
 REPOSITORY = CLIENT.parents[1]
 #: The parts of the client. Each may import only those before it.
 LAYERS = [
-    *("_errors", "_limit", "_limits", "_protocol", "_arrays", "_attributes", "_pickling", "_results", "_job_logs"),
+    *("_errors", "_limit", "_limits", "_protocol", "_arrays", "_attributes", "_annotations", "_lazy_imports"),
+    *("_pickling", "_results", "_job_logs"),
     *("_files", "_state", "_replies", "_worker", "_connection", "_jobs", "_shipping", "_pools"),
     *("_reservations", "_queues", "_locks", "_cluster", "_executor", "_pool", "_spare", "_joblib_growth", "joblib", "__init__"),
 ]
