@@ -190,3 +190,4 @@ def test_which_modules_can_read_their_text() -> None:
 
     assert not any(map(reads, ["Path(__file__).resolve().parent / 'a'", "os.path.dirname(os.path.abspath(__file__))", "lineno = 1"]))
     assert all(map(reads, ["open(__file__)", "Path(__file__).parent.glob('*.py')", "from traceback import format_exc", "def ("]))
+    assert reads("import inspect; inspect.stack()[0][2]") and not reads("import numpy; numpy.stack([])")

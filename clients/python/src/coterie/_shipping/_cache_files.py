@@ -31,7 +31,8 @@ RECORD = f"{DIRECTORY}/submission"
 #: Code that uses one of these attributes, functions or modules can see line numbers or comments, so those count for it.
 _POSITION_READERS = frozenset(
     "traceback linecache lineno f_lineno tb_lineno co_filename co_firstlineno co_lines co_linetable co_lnotab co_positions"
-    " getsource getsourcelines getsourcefile getfile getcomments findsource getframeinfo get_source __firstlineno__".split()
+    " getsource getsourcelines getsourcefile getfile getcomments findsource getframeinfo getouterframes getinnerframes"
+    " get_source __firstlineno__".split()
 )
 #: What leads from a module's `__file__` to something other than its text.
 _FOLDER_FINDERS = frozenset(("dirname", "basename", "parent", "parents", "with_name", "name", "stem"))
@@ -54,7 +55,7 @@ def cache_files(function: object, used: Mapping[str, object], packer: Packer, co
     sources = {place: content.data for place, (_, content) in code.files.items() if place.endswith(".py")}
     modules = {place: module for place, source in sources.items() if (module := _read_module(source))}
     digests, parts = {PARTS: "-", RECORD: "-"}, [*_settings(code, tree), *_statements(modules)]
-    if not _POSITION_READERS.isdisjoint(packer.positions.names) or any(module.reads_positions for module in modules.values()):
+    if _reads_positions(packer.positions.names) or any(module.reads_positions for module in modules.values()):
         parts.append(("the line numbers or comments, which the calls can read", (positions, sorted(sources.items()))))
     elif packer.positions.has_source_path or any(module.has_source_path for module in modules.values()):
         digests[POSITIONS] = "-"
@@ -74,6 +75,11 @@ def listing(digests: Mapping[str, str]) -> Content:
     return Content("".join(lines).encode())
 
 
+def _reads_positions(names: set[str]) -> bool:
+    """NumPy also has a `stack` and a `trace`."""
+    return not _POSITION_READERS.isdisjoint(names) or "inspect" in names and not names.isdisjoint(("stack", "trace"))
+
+
 def _digest(value: object) -> str:
     return hashlib.sha256(ascii(value).encode()).hexdigest()
 
@@ -86,7 +92,7 @@ def _read_module(source: bytes) -> _Module | None:
         tree = ast.parse(source, type_comments=True)
         statements = [(*_defined_by(node), _digest(ast.dump(node))) for node in tree.body]
         names = {name for node in ast.walk(tree) for name in _names(node)}
-        return _Module(_digest(statements), statements, not _POSITION_READERS.isdisjoint(names), _has_source_path(tree))
+        return _Module(_digest(statements), statements, _reads_positions(names), _has_source_path(tree))
     return None
 
 
