@@ -10,7 +10,6 @@ import glob
 import multiprocessing
 import sys
 import traceback
-import warnings
 import zipfile
 from pathlib import Path
 
@@ -129,12 +128,14 @@ def names_with_backslashes():
 
 
 @program
-def only_missing_files_cause_a_warning():
+def only_a_listing_that_misses_files_fails():
     for files, count in (([], 1), (["reads"], 0)):
-        with warnings.catch_warnings(record=True) as said:
-            warnings.simplefilter("always")
+        errors = []
+        try:
             call(lambda: glob.glob("**/*.txt", recursive=True), files=files)
-        expect(sum("has looked for" in str(each.message) for each in said), count)
+        except RuntimeError as error:
+            errors.append(str(error))
+        expect(sum("has listed files" in error for error in errors), count)
 
 
 @program

@@ -109,6 +109,23 @@ def test_an_edit_that_running_workers_miss_is_named(name: str, local: LocalClust
     assert warning.startswith(f"{tmp_path / name} was edited while calls were running")
 
 
+def test_a_call_that_reads_a_file_without_an_earlier_edit_fails(local: LocalCluster, tmp_path: Path) -> None:
+    write(tmp_path, {"input.txt": "old", "other.txt": "old"})
+    script = """
+        import coterie, pathlib, time, warnings
+
+        warnings.simplefilter("ignore", coterie.JobWarning)
+        with coterie.Executor(2, files=["input.txt", "other.txt"]) as pool:
+            pool.submit(time.sleep, 600)
+            read = lambda name: pool.submit(pathlib.Path(name).read_text)
+            print(read("input.txt").result())
+            pathlib.Path("input.txt").write_text("newer")
+            print(read("other.txt").result(), "as it was before your edit" in str(read("input.txt").exception()))
+            pool.terminate_workers()
+    """
+    assert local.script(tmp_path, script).splitlines() == ["old", "old True"]
+
+
 def test_files_that_calls_return_are_no_missed_edits(tmp_path: Path) -> None:
     write(tmp_path, {"result": "old", "input": "old"})
     stamps, output = {path: stamp(path) for path in sorted(tmp_path.iterdir(), reverse=True)}, Output(tmp_path)

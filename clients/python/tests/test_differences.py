@@ -67,26 +67,26 @@ def test_calls_can_rename_in_a_large_project_on_request(cluster: coterie.Cluster
 
 
 def test_calls_that_miss_or_remove_files_are_reported(cluster: coterie.Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def warning(code: str) -> str:
+    def report(code: str) -> str:
         pool._dispatcher._warned.clear()  # An executor warns only once.
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always")
-            pool.submit(exec, f"import glob, os, pathlib, shutil\n{code}", {}).exception(TIMEOUT)
+            error = pool.submit(exec, f"import glob, os, pathlib, shutil\n{code}", {}).exception(TIMEOUT)
+        if isinstance(error, RuntimeError):
+            return str(error).replace(f"{tmp_path}/", "")
         return "\n".join(str(each.message).replace(f"{tmp_path}/", "") for each in caught if "not returned" not in str(each.message))
 
     write(tmp_path, {".gitignore": "data\n*.bin", "data/a/1.txt": "", "in/1.txt": "", "in/2.txt": "", "in/3.bin": "", "old.bin": ""})
     subprocess.run(["git", "init", "--quiet"], cwd=tmp_path, check=True, timeout=TIMEOUT)
     monkeypatch.chdir(tmp_path)
+    failing = ["glob.glob('data/*/*.txt')", "list(pathlib.Path('data').rglob('*.txt'))", "list(os.walk('data'))"]
     missed = {
-        "glob.glob('data/*/*.txt')": "data/a/1.txt",
-        "list(pathlib.Path('data').rglob('*.txt'))": "data",
-        "list(os.walk('data'))": "data/a",
         "list(pathlib.Path('in').iterdir())": "in/3.bin",
         "os.path.exists('old.bin')": "old.bin",
         "open('old.bin')": "old.bin",
     }
     if os.geteuid() == 0:  # Only a pod has a /tmp of its own.
-        missed[f"list(pathlib.Path('{tmp_path}/in').glob('1.*'))"] = "in"
+        failing.append(f"list(pathlib.Path('{tmp_path}/in').glob('1.*'))")
     correct = [
         "glob.glob('in/*.txt'), list(pathlib.Path().glob('i*/*.txt')), os.path.exists('nowhere'), os.path.exists('.git')",
         "import importlib.metadata; list(importlib.metadata.distributions())",
@@ -94,11 +94,45 @@ def test_calls_that_miss_or_remove_files_are_reported(cluster: coterie.Cluster, 
         "os.makedirs('scratch/data'); shutil.rmtree('scratch')",
     ]
     with coterie.Executor(1, cluster=cluster, workdir=".") as pool:
+        for code in failing:
+            assert report(code).startswith("the call has listed files, and missed "), code
         for code, path in missed.items():
-            assert warning(code).startswith(f"a call has looked for {path}"), code
-        assert list(map(warning, correct)) == [""] * len(correct)
-        assert warning("os.rename('in/1.txt', 'done')").startswith("a call has removed or renamed in/1.txt only in its worker")
-        assert warning("shutil.rmtree('in')").startswith("a call has removed or renamed in only in its worker")
+            assert report(code).startswith(f"a call has looked for {path}"), code
+        assert list(map(report, correct)) == [""] * len(correct)
+        assert report("os.rename('in/1.txt', 'done')").startswith("a call has removed or renamed in/1.txt only in its worker")
+        assert report("shutil.rmtree('in')").startswith("a call has removed or renamed in only in its worker")
+
+
+def test_only_calls_that_list_unshipped_files_fail(local: LocalCluster, tmp_path: Path) -> None:
+    write(tmp_path, {"a.dat": "", "inputs.py": "import glob\nALL = glob.glob('*.dat')\ndef double(n): return 2 * n"})
+    script = """
+        import coterie, glob, inputs, warnings
+
+        def find(n):
+            return glob.glob("*.dat") if n % 100 == 99 else n
+
+        with coterie.Executor(1) as pool:
+            futures = [pool.submit(find, n) for n in range(300)]
+            print([n for n, future in enumerate(futures) if future.exception()])
+            with warnings.catch_warnings(record=True) as caught:
+                print(pool.submit(inputs.double, 2).result(), len(caught))
+        with coterie.Executor(1, initializer=find, initargs=[99]) as pool:
+            print([str(pool.submit(int).exception())[:26] for _ in range(2)])
+        try:
+            coterie.connect().map(find, [99]).values()
+        except RuntimeError as error:
+            print(str(error)[:19])
+        print(coterie.connect().map(find, [99], files=["a.dat"]).values())
+    """
+    expected = ["[99, 199, 299]", "4 1", str(["the initializer has listed"] * 2), "the call has listed", "[['a.dat']]"]
+    assert local.script(tmp_path, script).splitlines() == expected
+
+
+def test_a_call_that_removes_a_file_of_out_fails(cluster: coterie.Cluster, tmp_path: Path) -> None:
+    write(tmp_path, {"a": ""})
+    with coterie.Executor(1, cluster=cluster, workdir=tmp_path, out=tmp_path) as pool:
+        assert "has removed or renamed" in str(pool.submit(os.remove, "a").exception(TIMEOUT))
+    assert (tmp_path / "a").exists()
 
 
 def test_a_file_beside_a_module_is_reported_once(local: LocalCluster, tmp_path: Path) -> None:
@@ -120,7 +154,7 @@ def test_a_relative_path_out_of_the_project_is_reported(cluster: coterie.Cluster
     write(tmp_path, {"data/a/1.txt": "", "src/inner/main.py": ""})
     monkeypatch.chdir(tmp_path / "src")
     missed = {
-        "list(pathlib.Path('../data', 'a').glob('*.txt'))": "data/a",
+        "list(pathlib.Path('../data', 'a').glob('*.txt'))": "data/a/1.txt",
         "os.path.exists('../data/a/1.txt')": "data/a/1.txt",
         "os.chdir('inner'); glob.glob('../../data/*/*')": "data/a/1.txt",
     }
@@ -128,8 +162,10 @@ def test_a_relative_path_out_of_the_project_is_reported(cluster: coterie.Cluster
         pool.submit(os.path.exists, "../nowhere").result(TIMEOUT)
         for code, path in missed.items():
             pool._dispatcher._warned.clear()  # An executor warns only once.
-            with pytest.warns(coterie.JobWarning, match=f"a call has looked for {tmp_path / path}"):
-                pool.submit(exec, f"import glob, os, pathlib\n{code}", {}).result(TIMEOUT)
+            with warnings.catch_warnings(record=True) as caught:
+                warnings.simplefilter("always")
+                error = pool.submit(exec, f"import glob, os, pathlib\n{code}", {}).exception(TIMEOUT)
+            assert f"{tmp_path / path}, which its worker does not have" in str(error or caught[0].message)
 
 
 def test_advice_never_replaces_the_clients_file(cluster: coterie.Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

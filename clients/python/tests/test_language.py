@@ -127,7 +127,9 @@ def test_lazy_imports(local: LocalCluster, tmp_path: Path) -> None:
 def test_the_decimal_context(local: LocalCluster, tmp_path: Path) -> None:
     write(tmp_path, {"money.py": "import decimal\ndecimal.getcontext().prec = 50\ndef third(n): return decimal.Decimal(n) / 3"})
     script = """
-        import decimal, money
+        import coterie, decimal, money
+
+        coterie._errors.log.disabled = True
 
         def run(Pool):
             decimal.getcontext().prec, decimal.getcontext().rounding = 4, decimal.ROUND_UP

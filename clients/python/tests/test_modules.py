@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 from clusters import LocalCluster, write
+from test_process_pool import compare
 
 _FILES = {
     "shop/__init__.py": "",
@@ -13,7 +14,6 @@ _FILES = {
     "shop/data-files/cluster.key": "secret",
     "shop/.env": "secret",
 }
-_REMEDIES = "if calls need them, repeat them in an initializer=, or make them at the top of the script and pass a spawn mp_context="
 _START = """
         import importlib, os, pathlib, sys, warnings, coterie
         from shop import prices
@@ -50,59 +50,105 @@ def test_an_edit_counts_once_it_is_reloaded(workdir: str | None, local: LocalClu
     assert local.script(tmp_path, _START + script) == "('v1', 1) ([('rates.json', '{}')], False)\n('v2', 2) {('v1', 1)}\n"
 
 
-def test_code_that_cannot_be_shipped_is_named(local: LocalCluster, tmp_path: Path) -> None:
+def test_a_call_that_needs_code_or_data_which_cannot_be_shipped_fails(local: LocalCluster, tmp_path: Path) -> None:
     write(tmp_path, _FILES)
     script = """
         os.remove(prices.__spec__.cached)
         edit("v1", "v2")
         coterie._shipping._modules.DATA_BYTES = 1
-        with warnings.catch_warnings(record=True) as caught, coterie.Executor(1) as pool:
-            pool.submit(int)
-        print(*(warning.message for warning in caught), sep="\\n")
+        with coterie.Executor(1) as pool:
+            print(pool.submit(lambda: prices.RATE).result())
+            print(pool.submit(prices.version).exception())
+            print(pool.submit(lambda: list(pathlib.Path(prices.__file__).parent.glob("*/*.json"))).exception())
     """
-    changed, large = local.script(tmp_path, _START + script).splitlines()
-    assert changed.endswith(
-        "prices.py has changed since it was imported, so workers get another version of version: reload the module shop.prices"
-    )
-    assert large.startswith("the package shop has more than") and large.endswith("pass workdir=")
+    rate, changed, large = local.script(tmp_path, _START + script).splitlines()
+    assert rate == "1" and changed.endswith("prices.py has changed since it was imported: reload the module shop.prices")
+    assert "rates.json, which its worker does not have" in large and "workdir=" in large
 
 
-def test_settings_that_cannot_be_carried_over_are_named(local: LocalCluster, tmp_path: Path) -> None:
-    rates = "import random\nRATE = 1\nGUARD = MODEL = None\n\ndef configure(rate):\n    global RATE, MODEL\n"
-    rates += "    RATE, MODEL = rate, random.Random()\n    random.seed(rate)\n"
-    write(tmp_path, _FILES | {"rates.py": rates})
+def test_only_a_call_that_uses_an_unsendable_setting_fails(local: LocalCluster, tmp_path: Path) -> None:
+    rates = """
+        import random, sqlite3
+        RATE = 1
+        GUARD = MODEL = None
+
+        class Database:
+            def __init__(self):
+                self.is_open, self.handle = False, None
+
+            def open(self):
+                self.is_open, self.handle = True, sqlite3.connect(":memory:")
+
+            def query(self):
+                return (self.is_open or self.open(), self.handle.execute("select 7").fetchone())[1]
+
+        database = Database()
+
+        def configure(rate):
+            global RATE, MODEL
+            RATE, MODEL = rate, random.Random(rate)
+            random.seed(rate)
+
+        def guarded():
+            return GUARD is not None
+
+        def size():
+            return len(Database.large)
+    """
+    write(tmp_path, _FILES | {"rates.py": textwrap.dedent(rates)})
     script = """
-        import rates, threading
+        import coterie.joblib, joblib, rates, threading
 
-        rates.configure(5)
+        rates.configure(5), rates.database.query()
         rates.GUARD, prices.RATE = threading.Lock(), 5
-        with warnings.catch_warnings(record=True) as caught, coterie.Executor(1) as pool:
-            print(pool.submit(prices.version).result())
+        setattr(rates.Database, "large", bytes(33 << 20))
+        with coterie.Executor(1) as pool:
+            print(pool.submit(lambda: (prices.version(), rates.MODEL.random(), rates.database.query())).result()[::2])
+            for function in (rates.guarded, lambda: rates.guarded(), rates.size):
+                print(str(pool.submit(function).exception()).partition(",")[0])
+            with joblib.parallel_config("coterie", executor=pool):
+                try:
+                    joblib.Parallel()([joblib.delayed(rates.guarded)()])
+                except RuntimeError as error:
+                    print(str(error).partition("because ")[2])
             importlib.reload(prices)
             print(pool.submit(prices.version).result())
-        print(*(warning.message for warning in caught), sep="\\n")
+        with coterie.Executor(1, initializer=lambda: setattr(rates, "GUARD", threading.Lock())) as pool:
+            print(pool.submit(rates.guarded).result())
     """
     assert local.script(tmp_path, _START + script).splitlines() == [
-        "('v1', 5)",
+        "(('v1', 5), (7,))",
+        *["the call uses rates.GUARD"] * 2,
+        "the call uses rates.Database.large",
+        "its value cannot be sent (cannot pickle '_thread.lock' object): set it in an initializer=",
         "('v1', 1)",
-        "workers get the globals that rates.configure has set, but not its other effects: call it in an initializer=",
-        f"workers import your modules afresh, and lack the changes to rates.GUARD, rates.MODEL: {_REMEDIES}",
+        "True",
     ]
 
 
+def test_an_effect_on_an_installed_package_is_named(local: LocalCluster, tmp_path: Path) -> None:
+    write(tmp_path, {"rates.py": "import joblib\nRATE = 1\ndef configure(rate):\n global RATE\n RATE = rate\n joblib.cpu_count()"})
+    script = """
+        import coterie, rates, warnings
+        rates.configure(5)
+        with warnings.catch_warnings(record=True) as caught:
+            coterie._shipping._modules.OwnModules(None, has_initializer=False, sends_settings=True).snapshot()
+        print(*(each.message for each in caught))
+    """
+    assert "rates.configure has set, but not the effect of its joblib.cpu_count()" in local.script(tmp_path, script)
+
+
 @pytest.mark.parametrize("first", ["coterie", "rules, house_rules"])
-def test_changes_that_do_not_arrive_are_named_once(first: str, local: LocalCluster, tmp_path: Path) -> None:
-    """Caches, and what a worker gets in other ways, are not named."""
+def test_changes_to_modules_arrive(first: str, local: LocalCluster, tmp_path: Path) -> None:
     model = """
         import dataclasses, functools, os, time
         from sys import path
-        import rules, builtin_rules
+        import rules
 
         @dataclasses.dataclass
         class Settings:
             vat: float = 0
             level: int = 0
-            merged: int = 0
 
         class Model:
             scale, memo = 1, {}
@@ -112,9 +158,11 @@ def test_changes_that_do_not_arrive_are_named_once(first: str, local: LocalClust
                 return 1
 
             def run(self, n):
-                return self.memo.setdefault(n, object) and settings.vat
+                return self.memo.setdefault(n, n) * self.scale * settings.vat
 
-        settings, other, model, STARTED, HERE, CACHE = Settings(), Settings(), Model(), time.time(), os.getcwd(), {}
+        settings, model, STARTED, HERE, CACHE = Settings(), Model(), time.time(), os.getcwd(), {}
+        TABLE, ACTIONS = {"a": Settings(), "own": settings}, {"level": lambda: LEVEL}
+        LEVEL = 0
 
         def load(name):
             if name not in CACHE:
@@ -122,25 +170,46 @@ def test_changes_that_do_not_arrive_are_named_once(first: str, local: LocalClust
             return CACHE[name]
 
         def prepare():
-            setattr(settings, "level", 2)
+            global LEVEL
+            LEVEL = settings.level = settings.level + 2
     """
-    rules = "RULES, BUILTIN = [], []\ndef rule(f):\n    if f not in RULES:\n        RULES.append(f)\n    return f"
-    files = {"rules.py": rules, "house_rules.py": "import rules\n@rules.rule\ndef negative(): pass", "unused.py": "class A: pass"}
-    write(tmp_path, files | {"model.py": textwrap.dedent(model), "builtin_rules.py": "import rules\nrules.BUILTIN.append(abs)"})
+    files = {
+        "model.py": textwrap.dedent(model),
+        "rules.py": "RULES, NAMES = [], []\ndef rule(f):\n    RULES.append(f), NAMES.append(f.__name__)\n    return f",
+        "house_rules.py": "import rules\n@rules.rule\ndef negative(): pass",
+        "late.py": "from model import settings\nDOUBLE = settings.vat * 2",
+        "unused.py": "import os\nclass A: pass\nif 'COTERIE_NODE' in os.environ: os._exit(1)",
+    }
+    write(tmp_path, files)
     script = f"""
         import {first}
-        import coterie, house_rules, sys, warnings
-        from model import Model, load, model, other, prepare, settings
+        import coterie, house_rules, model, rules, sys
+        from model import Model, load, prepare, settings
         from unused import A
 
-        warnings.showwarning = lambda message, *_: print(message)
-        settings.vat = Model.scale = A.size = settings.level = other.merged = 3
-        model.run(1), model.size, load("a"), sys.path.append("elsewhere")
-        with coterie.Executor(2, initializer=prepare) as pool:
-            list(pool.map(lambda n: (Model().run(n), other.merged), range(2, 50)))
+        settings.vat = Model.scale = A.size = settings.level = model.TABLE["a"].vat = 3
+        model.ACTIONS.update(size=len)
+        model.model.run(1), model.model.size, load("a"), sys.path.append("elsewhere"), rules.NAMES.append("script")
+        import late
+
+        def look(n):
+            import house_rules
+            registered = [rule.__name__ for rule in rules.RULES], rules.NAMES
+            return Model().run(n), model.TABLE, model.TABLE["own"] is model.settings, model.ACTIONS["level"](), registered, late.DOUBLE
+
+        def scale(_):
+            return model.TABLE["a"].vat
+
+        def run(Pool):
+            with Pool(1, initializer=prepare) as pool:
+                yield pool.submit(look, 2).result()
+            for vat, reused in [(4, 0), (4, 1), (3, 0)] * (Pool is coterie.Executor):
+                model.TABLE["a"].vat, A.size, coterie._errors.log.disabled = vat, reused, True
+                job = coterie.connect().map(scale, [{len(first)}], cache=True, max_workers=1)
+                assert (job.values(), job.status()["reused"]) == ([vat], reused)
     """
-    names = "model.Model.scale, model.settings.vat, rules.RULES"
-    assert local.script(tmp_path, script) == f"workers import your modules afresh, and lack the changes to {names}: {_REMEDIES}\n"
+    table = "{'a': Settings(vat=3, level=0), 'own': Settings(vat=3, level=5)}"
+    assert compare(local, tmp_path, script) == [f"(18, {table}, True, 5, (['negative'], ['negative', 'script']), 6)"]
 
 
 def test_autoreload(local: LocalCluster, tmp_path: Path) -> None:

@@ -24,20 +24,17 @@ class Program:
     remedy: str | None = None
 
 
-SETTINGS = "spawn"
 SHIPPING = "files=, or with workdir="
 PROGRAMS = {
     "class attribute": Program(
         "from model import Model\nModel.scale = 3",
         "list(pool.map(Model().run, [1, 2]))",
         {"model.py": "class Model:\n scale = 1\n def run(self, x): return self.scale * x"},
-        remedy=SETTINGS,
     ),
     "settings object": Program(
         "from config import settings, price\nsettings.vat = 0.25",
         "list(pool.map(price, [100]))",
         {"config.py": "class Settings: vat = 0.0\nsettings = Settings()\ndef price(x): return x * (1 + settings.vat)"},
-        remedy=SETTINGS,
     ),
     "plugin": Program(
         "import rules, house_rules",
@@ -46,7 +43,6 @@ PROGRAMS = {
             "rules.py": "RULES = []\ndef check(x): return [rule.__name__ for rule in RULES if rule(x)]",
             "house_rules.py": "from rules import RULES\ndef negative(x): return x < 0\nRULES.append(negative)",
         },
-        remedy=SETTINGS,
     ),
     "setting of a library": Program(
         "import decimal\ndecimal.getcontext().rounding = decimal.ROUND_HALF_UP\ndef cents(x): return round(decimal.Decimal(x), 2)",

@@ -337,21 +337,62 @@ def test_decorators_of_functools(local: LocalCluster, tmp_path: Path) -> None:
     assert "misses=32" in compare(local, tmp_path, script)[1]
 
 
-def test_a_global_that_both_sides_change_is_named(cluster: coterie.Cluster) -> None:
-    names: dict[str, Any] = {}
-    exec("import random; MODEL = {'generator': random.Random(1)}; draw = lambda: MODEL['generator'].random()", names)
-    with pytest.warns(coterie.JobWarning, match="calls have changed MODEL"), coterie.Executor(1, cluster=cluster) as single:
-        for size in range(2):
-            names["MODEL"]["size"] = size
-            single.submit(names["draw"]).result(TIMEOUT)
+def test_changes_of_both_sides_to_one_global_are_combined(local: LocalCluster, tmp_path: Path) -> None:
+    script = """
+        import functools, random
+
+        MODEL, SQUARES, STATISTICS = {"generator": random.Random(1)}, {}, {"calls": 0}
+
+        class Table:
+            @functools.cached_property
+            def size(self):
+                return 3
+
+        TABLE = Table()
+
+        def square(n):
+            STATISTICS["calls"] += 1
+            return SQUARES.setdefault(n, n * n)
+
+        def draw(n):
+            return MODEL["generator"].random(), square(n), STATISTICS["calls"] - FIRST, TABLE.size
+
+        def run(Pool):
+            global FIRST
+            FIRST = STATISTICS["calls"]
+            with Pool(1) as pool, warnings.catch_warnings():
+                warnings.filterwarnings("ignore", ".* workers keep what calls have stored")
+                for n in range(3):
+                    yield pool.submit(draw, n).result()
+                    MODEL["round"] = TABLE.round = [square(-n) for _ in range(5)]
+
+        import warnings
+    """
+    assert len(set(compare(local, tmp_path, script))) == 3
 
 
-def test_globals_that_share_objects_are_never_torn_apart(cluster: coterie.Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_change_of_calls_is_never_dropped(cluster: coterie.Cluster) -> None:
     names: dict[str, Any] = {}
-    exec("MODEL = [[0]]; OPTIMIZER = [MODEL[0]]; touch = lambda: MODEL.append(1); check = lambda: MODEL[0] is OPTIMIZER[0]", names)
+    exec("import random; MODEL = [random.Random(1)]; draw = lambda: MODEL[0].random()", names)
     with coterie.Executor(1, cluster=cluster) as single:
-        assert [single.submit(names[name]).result(TIMEOUT) for name in ("touch", "check")] == [None, True]
-    assert "dropped its changes to MODEL, because MODEL, OPTIMIZER share objects" in capsys.readouterr().err
+        first = single.submit(names["draw"]).result(TIMEOUT)
+        names["MODEL"].append(1)
+        for _ in range(2):
+            with pytest.raises(RuntimeError, match="both the client and its workers have changed MODEL"):
+                single.submit(names["draw"]).result(TIMEOUT)
+        names["MODEL"] = names["MODEL"].copy()
+        assert single.submit(names["draw"]).result(TIMEOUT) == first
+
+
+def test_globals_that_share_objects_are_never_torn_apart(cluster: coterie.Cluster) -> None:
+    names: dict[str, Any] = {}
+    exec("MODEL = [[0]]; OPTIMIZER = [MODEL[0]]; check = lambda: MODEL[0] is OPTIMIZER[0]", names)
+    exec("touch = lambda: MODEL.append(1) or len(MODEL)", names)
+    with coterie.Executor(1, cluster=cluster) as single:
+        for size in (2, 3):
+            assert single.submit(names["touch"]).result(TIMEOUT) == size
+            with pytest.raises(RuntimeError, match="changed MODEL, which would be lost, because MODEL, OPTIMIZER share objects"):
+                single.submit(names["check"]).result(TIMEOUT)
 
 
 def test_what_a_process_pool_cannot_run(local: LocalCluster, tmp_path: Path) -> None:
@@ -434,16 +475,32 @@ def test_variables_and_logging_that_the_script_has_set(local: LocalCluster, tmp_
     assert compare(local, tmp_path, script) == ["twice", "('fast', 'set')", "root A rate 7", "loud B shown", "own C twice"]
 
 
-def test_inherited_variables_stay_and_are_named(local: LocalCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_call_that_reads_an_inherited_variable_fails(local: LocalCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(local.environment, "SECRET", "hidden")
     script = """
-        import os, warnings, coterie
-        warnings.showwarning = lambda message, *_: print(message)
+        import os, coterie
+
+        def read(how):
+            try:
+                return how and (os.getenv("SECRET") if how == "get" else "SECRET" in os.environ)
+            except Exception:
+                return "fallback"
+
         with coterie.Executor(1) as pool:
-            print(pool.submit(lambda: os.getenv("SECRET")).result())
+            worker = pool.submit(os.getpid).result()
+            for how in (None, "get", "in", None):
+                print(pool.submit(read, how).exception())
+            print(pool.submit(os.getpid).result() == worker, pool.submit(os.getenv, "SECRET").result())
+            print(pool.submit(lambda: (os.environ.pop("SECRET", None), read("get"))).result())
+        with coterie.Executor(1, env={"SECRET": "given"}) as pool:
+            print(pool.submit(read, "get").result())
+        job = coterie.connect().map(read, [None, "get"], max_workers=1)
+        job.wait()
+        print([(index, text.splitlines()[-1]) for index, text in job.failures().items()])
     """
-    warning = "calls may read the variable SECRET, which workers do not get: pass env={'SECRET': os.environ['SECRET']}"
-    assert local.script(tmp_path, script).splitlines() == [warning, "None"]
+    error = "the call reads the variable SECRET, which workers do not get: pass env={'SECRET': os.environ['SECRET']}"
+    durable = str([(1, f"RuntimeError: {error}")])
+    assert local.script(tmp_path, script).splitlines() == ["None", error, error, "None", "True None", "(None, None)", "given", durable]
 
 
 def test_edited_package_data(local: LocalCluster, tmp_path: Path) -> None:
@@ -508,10 +565,8 @@ def test_classes_are_registered_once(local: LocalCluster, tmp_path: Path) -> Non
     assert compare(local, tmp_path, script)[0] == "({'Circle': 0, 'Square': 1}, 2, ['Circle', 'Square'], ['Plain'], ['first'], True)"
 
 
-def test_a_registry_that_the_initializer_uses_is_named(local: LocalCluster, tmp_path: Path) -> None:
+def test_a_registry_that_the_initializer_uses(local: LocalCluster, tmp_path: Path) -> None:
     script = """
-        import coterie, warnings
-        warnings.showwarning = lambda message, *_: print(message)
         NAMES = []
 
         class Shape:
@@ -520,11 +575,14 @@ def test_a_registry_that_the_initializer_uses_is_named(local: LocalCluster, tmp_
 
         class Circle(Shape): pass
 
-        with coterie.Executor(1, initializer=lambda: len(NAMES)) as pool:
-            pool.submit(lambda shape: NAMES, Circle()).result()
+        def names(_=None):
+            return NAMES
+
+        def run(Pool):
+            with Pool(1, initializer=names) as pool:
+                yield pool.submit(names, Circle()).result()
     """
-    (warning,) = local.script(tmp_path, script).splitlines()
-    assert "changed NAMES" in warning and "spawn" in warning
+    assert compare(local, tmp_path, script) == ["['Circle']"]
 
 
 def test_a_worker_has_the_identity_in_its_name(local: LocalCluster, tmp_path: Path) -> None:
@@ -540,7 +598,7 @@ def test_a_worker_has_the_identity_in_its_name(local: LocalCluster, tmp_path: Pa
     assert compare(local, tmp_path, script) == ["(1, True)"]
 
 
-def test_a_registry_in_a_module_is_named(local: LocalCluster, tmp_path: Path) -> None:
+def test_a_registry_in_a_module(local: LocalCluster, tmp_path: Path) -> None:
     shop = """
         NAMES, IMPORTED, SAME = [], [], {}
 
@@ -552,9 +610,8 @@ def test_a_registry_in_a_module_is_named(local: LocalCluster, tmp_path: Path) ->
     """
     write(tmp_path, {"shop.py": textwrap.dedent(shop)})
     script = """
-        import coterie, shop, warnings
+        import coterie, shop
         from shop import IMPORTED
-        warnings.showwarning = lambda message, *_: print(message)
 
         class Shape:
             def __init_subclass__(kind):
@@ -566,9 +623,16 @@ def test_a_registry_in_a_module_is_named(local: LocalCluster, tmp_path: Path) ->
         class Circle(Shape): pass
         class Square(Shape): pass
 
-        with coterie.Executor(1) as pool:
-            for kind in Item, Square, Circle:
-                pool.submit(bool, kind()).result()
+        def look(item):
+            return shop.NAMES, shop.SAME, shop.IMPORTED, shop.Base.ids
+
+        def run(Pool):
+            with Pool(1) as pool:
+                for kind in Item, Square, Circle:
+                    yield pool.submit(look, kind()).result()
+                if Pool is coterie.Executor:  # A process pool cannot load a later class.
+                    later = type("Later", (shop.Base,), {})
+                    assert pool.submit(look, later()).result()[3] == shop.Base.ids
+                    del shop.Base.ids["Later"]
     """
-    warnings = [line.partition(": pass a spawn context")[0] for line in local.script(tmp_path, script).splitlines()]
-    assert sorted(line.split()[-1] for line in warnings) == ["shop.Base.ids", "shop.IMPORTED", "shop.NAMES"]
+    assert len(set(compare(local, tmp_path, script))) == 1

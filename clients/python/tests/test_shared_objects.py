@@ -2,7 +2,6 @@
 
 from pathlib import Path
 
-import pytest
 from clusters import LocalCluster, write
 from test_process_pool import compare
 
@@ -32,7 +31,6 @@ def report():
 def register(function):
     TABLE[function.__name__] = function
 """
-_WARNINGS = "import coterie, warnings; warnings.showwarning = lambda message, *_: print(str(message).partition(':')[0])"
 
 
 def test_a_script_and_its_modules_use_the_same_objects(local: LocalCluster, tmp_path: Path) -> None:
@@ -92,74 +90,80 @@ def test_markers_keep_their_identity_everywhere(local: LocalCluster, tmp_path: P
     assert local.script(tmp_path, script).splitlines() == ["(True, 2) True", "True True"]
 
 
-def test_later_changes_arrive_and_conflicts_are_named(local: LocalCluster, tmp_path: Path) -> None:
+def test_later_changes_arrive_and_conflicts_fail(local: LocalCluster, tmp_path: Path) -> None:
     write(tmp_path, {"shop.py": _SHOP})
-    script = f"""
-        {_WARNINGS}
+    script = """
+        import coterie, shop
         from shop import SIZES, TABLE, find, load
 
         with coterie.Executor(1, initializer=load) as pool:
-            for key in ("new", "new", "loaded"):
-                TABLE[key] = TABLE.get(key, 0) + 1
-                print(pool.submit(lambda: (TABLE["new"], find("new"), find("loaded"))).result())
-            SIZES[0] = 5
-            print(pool.submit(lambda: SIZES[0]).result())
+            for key, value in (("new", 1), ("new", 2), ("loaded", 3), ("loaded", "text"), ("new", 3)):
+                TABLE[key] = value
+                future = pool.submit(lambda: (TABLE["new"], find("new"), find("loaded")))
+                print(str(future.exception() or future.result()).partition(", and")[0])
+        with coterie.Executor(1) as pool:
+            for SIZES[0] in (4, 5):
+                print(pool.submit(lambda: (SIZES[0], shop.report()[-1] is SIZES)).result())
     """
-    assert local.script(tmp_path, script).splitlines() == [
-        "(1, 1, 7)",
-        "(2, 2, 7)",
-        "both this process and the initializer or calls may have changed the same part of shop.TABLE, and workers take yours",
-        "(2, 2, 1)",
-        "shop.SIZES is different in workers, so the script's functions get a copy of yours, which those of shop do not see",
-        "5",
-    ]
+    conflict = "both the client and its workers have changed shop.TABLE"
+    assert local.script(tmp_path, script).splitlines() == ["(1, 1, 7)", "(2, 2, 7)", "(2, 2, 7)", *[conflict] * 2, "(4, True)", "(5, True)"]
 
 
-def test_subclasses_and_registered_functions_are_warned_about(local: LocalCluster, tmp_path: Path) -> None:
-    write(tmp_path, {"shop.py": _SHOP})
-    script = f"""
-        {_WARNINGS}
-        import shop
+def test_subclasses_and_registered_functions_arrive(local: LocalCluster, tmp_path: Path) -> None:
+    write(tmp_path, {"shop.py": _SHOP, "extra.py": "import shop\nclass Extra(shop.Options): pass"})
+    script = """
+        import coterie, extra, shop
 
         class Base: pass
-        class Plugin(Base): pass
+        class First(Base): pass
+        class Second(Base): pass
+        class Third(First): pass
+        class Own(shop.Options): pass
 
         @shop.register
-        def plugin(): pass
+        def plugin(item):
+            return isinstance(item, Second)
 
-        with coterie.Executor(1) as pool:
-            pool.submit(lambda: (shop.report(), Base.__subclasses__())).result()
+        def look(item):
+            return shop.find("plugin")(item), [[kind.__name__ for kind in base.__subclasses__()] for base in (Base, First, shop.Options)]
+
+        def run(Pool):
+            with Pool(1) as pool:
+                yield pool.submit(look, Second()).result()
+            for reused in (0, 1) * (Pool is coterie.Executor):
+                job = coterie.connect().map(look, [Second()], cache=True, max_workers=1)
+                assert (job.values(), job.status()["reused"]) == ([look(Second())], reused)
     """
-    assert local.script(tmp_path, script).splitlines() == [
-        "calls use __subclasses__(), but workers know Plugin only if the calls refer to them",
-        "workers import your modules afresh, and lack the changes to shop.TABLE",
+    assert compare(local, tmp_path, script) == ["(True, [['First', 'Second'], ['Third'], ['Extra', 'Own']])"]
+
+
+def test_a_global_that_is_looked_up_by_name_in_vain_fails_the_call(local: LocalCluster, tmp_path: Path) -> None:
+    failing = [
+        "globals().get('RATE')",
+        "[name in globals() for name in ['RATE']]",
+        "eval('RATE', globals())",
+        "[name for name in globals() if name.isupper()]",
+        "getattr(sys.modules[__name__], 'RATE', None)",
+        "getattr(sys.modules.get('__main__'), 'RATE', None)",
+        "vars(__main__).get('RATE')",
+        "rates.of_script()",
     ]
-
-
-@pytest.mark.parametrize(
-    ("call", "is_warned_about"),
-    [
-        ("globals().get('RATE')", True),
-        ("[name in globals() for name in ['RATE']]", True),
-        ("getattr(sys.modules[__name__], 'RATE', None)", True),
-        ("getattr(sys.modules.get('__main__'), 'RATE', None)", True),
-        ("getattr(__main__, 'RATE', None)", True),
-        ("rates.of_script()", True),
-        ("rates.own()", False),
-        ("type(RATE).__name__ in sys.modules", False),
-    ],
-)
-def test_globals_looked_up_by_name_are_warned_about(local: LocalCluster, tmp_path: Path, call: str, is_warned_about: bool) -> None:
+    sound = {
+        "rates.own()": True,
+        "globals().get('nothing'), hasattr(__main__, 'nothing')": (None, False),
+        "globals().update(NEW=2) or NEW": 2,
+        "globals()['NEW'], globals()['SIZE'] + SIZE, __main__.SIZE": (2, 2, 1),
+    }
     own = "import sys\nown = lambda: globals().get('own') is sys.modules[__name__].own\n"
-    of_script = "of_script = lambda: getattr(sys.modules['__main__'], 'RATE', None)\n"
-    write(tmp_path, {"rates.py": own + of_script * ("of_script" in call)})
+    write(tmp_path, {"rates.py": own + "of_script = lambda: getattr(sys.modules['__main__'], 'RATE', None)\n"})
     script = f"""
-        {_WARNINGS}
-        import __main__, rates, sys
+        import __main__, coterie, rates, sys
 
-        RATE = 7
+        RATE, SIZE = 7, 1
         with coterie.Executor(1) as pool:
-            pool.submit(lambda: {call}).result()
+            for code in {failing}:
+                print("keep such values in a dictionary" in str(pool.submit(eval(f"lambda: ({{code}})")).exception()) or code)
+            for code in {list(sound)}:
+                print(pool.submit(eval(f"lambda: ({{code}})")).result())
     """
-    warnings = [line.partition(",")[0] for line in local.script(tmp_path, script).splitlines()]
-    assert warnings == ["calls look up the script's globals by name"] * is_warned_about
+    assert local.script(tmp_path, script).splitlines() == ["True"] * len(failing) + list(map(str, sound.values()))

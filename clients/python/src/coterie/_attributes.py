@@ -17,6 +17,8 @@ from typing import Any
 
 import cloudpickle
 
+from ._state import _refusals
+
 #: A module and the name of its attribute.
 Place = tuple[str, str]
 CONTAINERS = (dict, defaultdict, OrderedDict, Counter, list, deque, set)
@@ -124,6 +126,7 @@ dispensable: set[str] = set()
 
 
 def note_failed_import(error: BaseException) -> None:
+    _refusals.forget()  # A call that needs the module imports it again.
     if isinstance(error, FileNotFoundError) and isinstance(error.filename, str | os.PathLike):
         dispensable.add(os.path.abspath(error.filename))
 

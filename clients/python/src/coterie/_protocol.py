@@ -37,6 +37,8 @@ POD_FILES = "/run/coterie/job"
 #: A worker that cannot run on its node writes this and the reason, and exits with the code that moves a shard to another node.
 UNFIT = "coterie: this node cannot run the calls: "
 UNFIT_EXIT = 75
+#: With the same code, a worker writes this and a program's name if a call has missed that.
+NO_PROGRAM = "coterie: this node lacks the program "
 #: Begins the reason if the node has no Python of the client's version.
 NO_PYTHON = "this client runs"
 
@@ -111,12 +113,29 @@ class Change(NamedTuple):
 
     module: str
     path: tuple[str, ...]
-    #: The name in the warning. An object that is new as a whole is named without its attributes.
-    name: str
-    #: Which field of the value's `Mark` is compared, and what that field was at submission and after the import.
-    field: str
-    now: bytes
-    at_import: bytes | None
+    #: Which field of the value's `Mark` is compared, and what that field was at submission. An empty one equals no worker's.
+    field: str = "state"
+    now: bytes = b""
+    #: The token of a namespace, and definitions with their buffers that put the value there under `name`. If None, see `problem`.
+    value: tuple[int, bytes, list[bytes]] | None = None
+    problem: str = ""
+    #: The other modules whose import uses the global.
+    readers: Sequence[str] = ()
+
+    @property
+    def name(self) -> str:
+        return ".".join((self.module, *self.path))
+
+
+class Reach(NamedTuple):
+    """What the code of the calls so far refers to, as far as workers may have it differently than the client."""
+
+    #: The top-level modules that have a `Change`.
+    modules: Sequence[str] = ()
+    #: The environment variables that workers do not get.
+    variables: Sequence[str] = ()
+    #: The names of the script's globals, if the code looks up any by name.
+    script_globals: Sequence[str] = ()
 
 
 class Start(NamedTuple):
@@ -150,6 +169,9 @@ class Start(NamedTuple):
     #: The inodes of `out` and `folders`, by which a worker tells a shared folder from another at the same path.
     inodes: dict[str, int] = {}
     decimal_contexts: dict[str, dict[str, Any]] = {}
+    reach: Reach = Reach()
+    #: The tokens of the script's classes whose `__init_subclass__` or metaclass had run when the state of the modules was taken.
+    known_classes: Sequence[int] = ()
 
 
 class Setting(NamedTuple):
@@ -186,6 +208,10 @@ class Batch(NamedTuple):
     loop: int = 0
     #: Whether a worker that is slow to start gives the calls back, so that another one can run them. It goes on starting.
     may_return: bool = False
+    #: Continues `Start.reach`. None while it is empty.
+    reach: Reach | None = None
+    #: The programs that other nodes have. If a call misses one, the worker passes the batch on.
+    programs: Sequence[str] = ()
 
 
 class Kind(enum.IntEnum):
@@ -199,6 +225,7 @@ class Kind(enum.IntEnum):
     NEEDS_PACKAGES = 5  # a pickled `Needs`
     NEEDS_VALUES = 6  # as text: the name of a missing pack, a space, and the reason
     TOO_MANY_FILES = 7  # nothing: the files of the whole batch do not fit
+    NEEDS_PROGRAM = 8  # that of `RAISED`. Only the client gives this kind, if another node has the program
 
 
 class Outcome(NamedTuple):
@@ -226,6 +253,7 @@ class Raised(NamedTuple):
     #: None if the exception cannot be pickled.
     exception: bytes | None
     missing_module: str | None
+    missing_program: str | None = None
 
 
 class Needs(NamedTuple):
@@ -251,6 +279,11 @@ class Look(NamedTuple):
     found: Sequence[str] = ()
 
 
+#: What calls have done with files: "list", "read" or "remove", the `Look`, the calls' places in their batch, and the worker's time.
+#: The initializer has the place -1. It is a plain tuple, because releases that read a stored reply may not know another class.
+Use = tuple[str, Look, Sequence[int], float]
+
+
 class News(NamedTuple):
     """What a worker has noticed since its last reply."""
 
@@ -268,11 +301,12 @@ class News(NamedTuple):
     looks: Sequence[Look] = ()
     #: The client's paths of what calls have removed or renamed.
     removed: Sequence[str] = ()
-    #: The names of the `Start.changes` that have not arrived.
+    #: Only in the stored replies of earlier releases: the names of the changes to modules that had not arrived.
     lost: Sequence[str] = ()
     #: The part of the outcomes' time before their calls began, and the part of that for unpickling callables and arguments.
     load_seconds: float = 0
     copy_seconds: float = 0
+    uses: Sequence[Use] = ()
 
 
 class Reply(NamedTuple):
@@ -318,7 +352,8 @@ class Deferred:
 
 def encode_stored(reply: Reply) -> bytes:
     """For a durable job. The later fields of `News` follow by name in a second pickle, so that a reader can skip those that it lacks."""
-    later = {"looks": reply.news.looks, "removed": reply.news.removed, "lost": reply.news.lost}
+    later: dict[str, object] = {"looks": reply.news.looks, "removed": reply.news.removed, "lost": reply.news.lost}
+    later["uses"] = tuple(use for use in reply.news.uses if use[0] == "list")
     earlier = Deferred(News, reply.news.versions, reply.news.distributions, reply.news.notes, reply.news.temporary_files)
     return encode(reply._replace(news=cast(News, earlier))) + pickle.dumps(later, pickle.HIGHEST_PROTOCOL)
 

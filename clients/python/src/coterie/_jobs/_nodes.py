@@ -14,7 +14,7 @@ from .._connection._transport import Transport
 from .._errors import CoterieError
 from .._protocol import NO_PYTHON, UNFIT
 
-_HOSTNAME = "kubernetes.io/hostname"
+HOSTNAME = "kubernetes.io/hostname"
 #: Container workers share an image, and their members run no pods, so another node would do no better.
 _CONTAINER_TAGS = {"coterie.internal/image", "coterie.internal/workers"}
 
@@ -63,6 +63,6 @@ class LeftOut:
             if _CONTAINER_TAGS & member["tags"].keys():
                 continue
             name, is_ready = member["name"], member["condition"] == "healthy" and not member["cordoned"]
-            if is_ready and name not in self.reasons and on.get(_HOSTNAME, name) == name and tags.items() <= member["tags"].items():
-                return {**on, _HOSTNAME: name}
+            if is_ready and name not in self.reasons and on.get(HOSTNAME, name) == name and tags.items() <= member["tags"].items():
+                return {**on, HOSTNAME: name}
         return None

@@ -87,6 +87,8 @@ class Group:
     number: int = 0
     #: The user's modules when the calls were submitted. A batch has one version of them.
     code: Code | None = None
+    #: When the calls were submitted, in nanoseconds since 1970.
+    submitted: int = 0
     was_sent: bool = False
     #: Each call gets a batch of its own.
     is_alone: bool = False

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import itertools
-import operator
 import os
 import pickle
 import threading
+import time
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from concurrent.futures import CancelledError
@@ -19,12 +19,14 @@ from .._errors import CoterieError, JobFailed, WorkerCrashed, check_process, log
 from .._files._archive import Tree
 from .._files._written import Output
 from .._jobs._job import Job
-from .._jobs._nodes import LeftOut, leaf_nodes
+from .._jobs._nodes import HOSTNAME, LeftOut, leaf_nodes
+from .._jobs._programs import Programs
 from .._jobs._waits import log_idle_workers
-from .._protocol import REPLY_BYTES, Batch, Kind, Needs, Outcome, Reply, decode_outcomes, decode_reply, encode
+from .._protocol import NO_PROGRAM, REPLY_BYTES, Batch, Kind, Needs, Outcome, Reply, decode_outcomes, decode_reply, encode
 from .._replies import _outcomes
 from .._replies._notices import Notices
 from .._replies._printing import Printer, without_pieces
+from .._replies._unshipped import FileChecks
 from .._results import ShardResult
 from .._shipping._changes import MissedEdits
 from .._shipping._environment import Environment
@@ -69,6 +71,8 @@ class Dispatcher:
         self.allows_direct = options.get("copies") is None and output is None and not options.get("here")
         self.printer, self.notices, self.copying = Printer(), Notices(), Copying()
         self._missed_edits = MissedEdits(environment.data_stamps, output.has_written if output else lambda _: False)
+        self._file_checks = FileChecks(environment.out, self._missed_edits.is_outdated)
+        self._programs = Programs(transport, environment.fields)
         #: The node selector of a job that had to move because its nodes cannot run calls.
         self._selector: dict[str, str] | None = None
         #: Receives the answer to a batch without calls, which asks what packages a node lacks.
@@ -108,10 +112,12 @@ class Dispatcher:
             is_idle = self._is_idle()
             if groups and not is_idle:
                 self._missed_edits.note_call()
+            elif is_idle:
+                self._missed_edits.note_idle()
             _outcomes.show_notes(self._missed_edits.notes(is_idle), self._warned)
             code = self._environment.snapshot(is_idle)
             for group in groups:
-                group.code = code
+                group.code, group.submitted = code, time.time_ns()
             is_first = groups and not self._lanes and not self._probe
             if is_first and total_size(groups[0].values) > MAX_BYTES and self._packages.may_be_missing():
                 # Asks for missing packages first. Otherwise the large values would be uploaded again for the job that has them.
@@ -207,6 +213,8 @@ class Dispatcher:
             ticket=groups[0].ticket,
             loop=self.loop,
             may_return=self._may_have_others,
+            reach=self._environment.reach,
+            programs=self._programs.elsewhere,
         )
         lane.send(groups, encode(batch), forecast is not None, self.workers)
 
@@ -269,6 +277,8 @@ class Dispatcher:
             return self._on_probe(result)
         if not result.ok and lane in self._outdated:
             return self._on_unanswered(groups, None)
+        if not result.ok and NO_PROGRAM in result.stderr:
+            return self._on_no_program(lane, groups, result)
         if not result.ok:
             is_unfit = self._left_out.note(result.node, result.stderr)
             return self._on_unfit(lane, groups, result) if is_unfit else self._on_lost(groups, result)
@@ -276,8 +286,9 @@ class Dispatcher:
         self.has_replies = True
         if not reply.news.has_used_ticket:
             _pids.tickets.give_back(groups[0].ticket)
-        outcomes = decode_outcomes(reply.outcomes)
-        answered, again, failed = self._match(lane, groups, outcomes)
+        submitted = [group.submitted for group in groups for _ in group.arguments] if reply.news.uses else []
+        reply, outcomes = self._file_checks.apply(reply, decode_outcomes(reply.outcomes), submitted.__getitem__)
+        answered, again, failed = self._match(lane, groups, outcomes, result.node)
         times: defaultdict[object, list[float]] = defaultdict(list)
         for group, own in answered:
             times[group.key] += [outcome.seconds for outcome in own]
@@ -316,12 +327,17 @@ class Dispatcher:
             _outcomes.show_notes(self._output.write(reply.files, reply.worker), self._warned)
             self._output.check()
 
-    def _match(self, lane: Lane, groups: list[Group], outcomes: list[Outcome]) -> _Matched:
+    def _match(self, lane: Lane, groups: list[Group], outcomes: list[Outcome], node: str) -> _Matched:
         """Divides a batch into the calls that have ended, those that must be sent again, and those that cannot get their values."""
+
+        def kind_of(outcome: Outcome) -> int:
+            program = outcome.kind == Kind.RAISED and pickle.loads(outcome.payload).missing_program
+            return Kind.NEEDS_PROGRAM if program and self._programs.find(program, node) else outcome.kind
+
         answered, again, failed, rest = [], [], [], iter(outcomes)
         for group in groups:
             end = 0
-            for kind, run in itertools.groupby(itertools.islice(rest, len(group.arguments)), operator.attrgetter("kind")):
+            for kind, run in itertools.groupby(itertools.islice(rest, len(group.arguments)), kind_of):
                 own = list(run)
                 part, end = group.part(end, end + len(own)), end + len(own)
                 if kind == Kind.NEEDS_PACKAGES:
@@ -332,7 +348,7 @@ class Dispatcher:
                         continue
                 elif kind == Kind.TOO_MANY_FILES:
                     part.is_alone = True
-                else:
+                elif kind != Kind.NEEDS_PROGRAM:
                     answered.append((part, own))
                     continue
                 again.append(part)
@@ -391,6 +407,18 @@ class Dispatcher:
                 self._selector = selector
                 lane.stop(None)
         with self.lock:
+            self._backlog.put_back(groups)
+
+    def _on_no_program(self, lane: Lane, groups: list[Group], result: ShardResult) -> None:
+        """Handles a batch whose attempts were all on nodes without a program, by moving to the node that is known to have it."""
+        program = result.stderr.rpartition(NO_PROGRAM)[2].partition("\n")[0]
+        node = self._programs.find(program, result.node)
+        with self.lock:
+            if node and len(groups) == len(groups[0].arguments) == 1:
+                self._selector = self._on | {HOSTNAME: node}
+                lane.close()
+            for group in groups:  # Each may need another program.
+                group.is_alone = True
             self._backlog.put_back(groups)
 
     def _on_lost(self, groups: list[Group], result: ShardResult) -> None:

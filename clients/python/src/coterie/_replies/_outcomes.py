@@ -19,8 +19,6 @@ from ._notices import warn
 from ._printing import Printer
 
 _FRAME_WITHOUT_SOURCE = re.compile(r'^  File "(?P<file>.+\.py|<ipython.*>)", line (?P<line>\d+), in .*\n(?!    )', re.MULTILINE)
-_NAMED_CHANGES = 5
-_REMEDIES = "if calls need them, repeat them in an initializer=, or make them at the top of the script and pass a spawn mp_context="
 
 
 def _warn_once(key: str, message: str | None, warned: set[str]) -> None:
@@ -32,16 +30,16 @@ def _warn_once(key: str, message: str | None, warned: set[str]) -> None:
 def show(reply: Reply, node: str, printer: Printer, warned: set[str]) -> None:
     """Shows what the calls have printed and logged, and the worker's warnings. `warned` records those that are not repeated."""
     printer.show_reply(reply)
+    # Only the reader of a durable map can compare a listing with the client's files. An executor has done that already.
+    if listing := next(filter(None, map(_unshipped.incomplete_listing, reply.news.uses)), None):
+        raise RuntimeError(listing)
     if files := reply.news.temporary_files:
         problem = f"calls on {node} left files in a temporary folder that only their worker has: {files}"
         _warn_once("temporary files", f"{problem} (to get them, write to relative paths and pass out= or return_files=)", warned)
     if "missed files" not in warned:  # The search is costly.
         _warn_once("missed files", _unshipped.missed(reply.news.looks), warned)
     _warn_once("removed files", _unshipped.kept(reply.news.removed), warned)
-    if lost := [name for name in reply.news.lost if f"{name} is lost" not in warned]:
-        warned.update(f"{name} is lost" for name in lost)
-        names = ", ".join(lost[:_NAMED_CHANGES] + ["…"] * (len(lost) > _NAMED_CHANGES))
-        warn(JobWarning(f"workers import your modules afresh, and lack the changes to {names}: {_REMEDIES}"))
+    show_notes([f"the workers lacked the client's change to {name}" for name in reply.news.lost], warned)
     show_notes(reply.news.notes, warned)
     _check_versions(reply.news, node, warned)
 

@@ -23,6 +23,8 @@ _FOLDER_ENTRIES = 10_000
 _KEPT_BYTES = 1 << 20
 #: A larger file is compared by its size and time.
 _HASHED_BYTES = 16 << 20
+#: The coarsest steps in which file systems count time.
+_CLOCK_STEP_NS = 2 * 10**9
 
 
 def _is_noise(path: Path) -> bool:
@@ -97,10 +99,23 @@ class MissedEdits:
         self._shipped, self._is_result = shipped, is_result
         #: When the last call was submitted while others ran, in nanoseconds since 1970. None if files have been checked since.
         self._submitted: int | None = None
+        self._idle_at = 0
         self._next_check, self._is_quick, self._has_warned = 0.0, True, False
 
     def note_call(self) -> None:
         self._submitted = time.time_ns()
+
+    def is_outdated(self, path: Path, submitted: int) -> bool:
+        """Whether workers lack an edit of this file that has preceded a call."""
+        with contextlib.suppress(OSError):
+            # The time rules out most files, and listing those that are shipped is slow.
+            if self._idle_at - _CLOCK_STEP_NS <= (path := path.resolve()).stat().st_ctime_ns <= submitted:
+                return self._shipped().get(path, now := stamp(path)) != now and self._is_missed(path, submitted)
+        return False
+
+    def note_idle(self) -> None:
+        """The next calls get the files as they are now."""
+        self._idle_at = time.time_ns()
 
     def notes(self, is_last: bool) -> list[str]:
         """Returns at most one warning. Checks take at most a tenth of the time, but a small project is always checked at the end."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import math
 import os
 import posixpath
@@ -9,7 +10,7 @@ import secrets
 import shlex
 import site
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -17,10 +18,24 @@ import cloudpickle
 
 from .._files import _here
 from .._files._archive import Content, Stamp, StrPath, Tree, stamp
-from .._protocol import DIRECTORY, FILES, INITIALIZER, LIBRARY, SETTINGS, SITE, START, UNFIT, UNFIT_EXIT, VALUES, Start, encode
+from .._protocol import (
+    DIRECTORY,
+    FILES,
+    INITIALIZER,
+    LIBRARY,
+    SETTINGS,
+    SITE,
+    START,
+    UNFIT,
+    UNFIT_EXIT,
+    VALUES,
+    Change,
+    Reach,
+    Start,
+    encode,
+)
 from .._replies import _logs
-from .._replies._outcomes import show_notes
-from .._state import _inherited, _variables
+from .._state import _carried, _class_hooks, _inherited, _subclasses, _variables
 from .._state._references import ANY_MODULE, ARGUMENTS, SCRIPT_GLOBALS, SUBCLASSES
 from .._state._settings import without_arguments
 from .._state._spawn import Script
@@ -101,10 +116,16 @@ class Environment:
         self._keepers: list[str] = []
         self._given = set(env)
         self._examined: tuple[int, int, Code | None] = 0, 0, None
-        self._warned: set[str] = set()
+        #: What the calls so far refer to. None while that is nothing which workers have differently.
+        self.reach: Reach | None = None
+        #: If calls use `__subclasses__`: the classes of the user's modules that they reach, and the subclasses that were last sent.
+        self._bases: list[type] | None = None
+        self._subclasses: list[type] = []
+        self._known_classes: list[int] = []
         self._workdir = None if workdir is None else Path(workdir).resolve()
         self._modules = OwnModules(Path(here) if here else self._workdir, initializer is not None, sends_settings=not script)
         self.packer = Packer(self._modules, is_stable=is_cached, by_name=bool(script))
+        self._modules.carry = functools.partial(_carried.with_values, packer=self.packer)
         if script and script.module:
             self.packer.references.modules.add(script.module)
             self._modules.include([script.module.partition(".")[0]])
@@ -142,6 +163,11 @@ class Environment:
         #: The fields of the request that creates a job.
         self.fields = fields | {"env": variables, "setup": _SETUP, "cacheSetup": caches_setup or None, "cache": is_cached or None}
 
+    @property
+    def out(self) -> Sequence[str]:
+        """The absolute paths of the folder that receives files."""
+        return self._start.out
+
     def copy_initializer(self) -> None:
         """Later changes to the initializer and its arguments do not reach the workers."""
         if self._initializer:
@@ -165,6 +191,8 @@ class Environment:
         if not self._script:
             self._start = self._start._replace(warning_filters=_inherited.warning_filters(), numpy_errors=_inherited.numpy_errors())
             self._start = self._start._replace(decimal_contexts=_inherited.decimal_contexts())
+            hooked = [kind for kind in _subclasses.of_script() if _class_hooks.owners((type(kind), "", kind.__bases__))]
+            self._known_classes = list(map(self.packer.token, hooked))
         self._initializer = self._pickled_initializer = None
         self._has_begun = True
 
@@ -175,22 +203,34 @@ class Environment:
                 self._modules.renew()
             self._modules.check_data()
         code, references = self._modules.snapshot(), self.packer.references
-        counts = len(references.modules), len(references.variables)
-        if counts != self._examined[:2] or code is not self._examined[2]:
-            _, modules, variables = references.through(code.sources())
-            while self._modules.include_folders(modules):
-                code = self._modules.snapshot()
-                _, modules, variables = references.through(code.sources())
-            self.packages.foresee(modules)
-            if SUBCLASSES in modules and not self._script and (names := self._subclasses_in_script()):
-                problem = f"calls use __subclasses__(), but workers know {', '.join(names[:3])} only if the calls refer to them"
-                show_notes([f"{problem}: list such classes in a global, or define them in a module"], self._warned)
-            if SCRIPT_GLOBALS in modules and not self._script:
-                problem = "calls look up the script's globals by name, as with globals(), but workers get only those used directly"
-                show_notes([f"{problem}: keep such values in a dictionary, or pass them as arguments"], self._warned)
+        while (counts := (len(references.modules), len(references.variables))) != self._examined[:2] or code is not self._examined[2]:
             self._examined = *counts, code
-            show_notes(_variables.withheld(variables, self._given | self._start.variables.keys()), self._warned)
+            self._examine(code)
+            code = self._modules.snapshot()
+        if self._bases is not None and (subclasses := _subclasses.descendants(self._bases)) != self._subclasses:
+            self._subclasses = subclasses
+            self._modules.add_change(_carried.carry(Change("__main__", (SUBCLASSES,)), subclasses, self.packer))
+            return self.snapshot(is_idle=False)
         return code
+
+    def _examine(self, code: Code) -> None:
+        """Follows the calls' code through the user's modules. That may add modules and references, which need another look."""
+        references = self.packer.references
+        own, others, variables = references.through(code.sources())
+        self._modules.include_folders(others)
+        self.packages.foresee(others)
+        changed = {change.module.partition(".")[0] for change, _ in code.changes}
+        modules = changed if ANY_MODULE in others else changed & (own | {"__main__"})
+        for change, needed in code.changes:
+            if change.module.partition(".")[0] in modules:
+                references.modules.update(needed.modules, change.readers)
+                references.variables.update(needed.variables)
+        if SUBCLASSES in others and not self._script:
+            self._bases = _subclasses.of_modules(own)
+        is_by_name = SCRIPT_GLOBALS in others and not self._script
+        names = sorted(name for name in vars(sys.modules["__main__"]).copy() if is_by_name and not name.startswith("__"))
+        reach = Reach(sorted(modules), _variables.withheld(variables, self._given | self._start.variables.keys()), names)
+        self.reach = reach if any(reach) else None
 
     def would_start_like(self, other: Environment) -> bool:
         """Whether new workers would get the same files and settings as those of `other`, which has begun."""
@@ -198,7 +238,8 @@ class Environment:
         self._modules.include(other._modules.names)
         states = [(each.fields, each._start, each._tree, each._script, each._project.stamps) for each in (self, other)]
         ours, theirs = self._modules.snapshot(), other._modules.snapshot()
-        return states[0] == states[1] and ours == theirs and ours.changes == theirs.changes
+        changes = [[each.change for each in code.changes] for code in (ours, theirs)]
+        return states[0] == states[1] and ours == theirs and changes[0] == changes[1]
 
     def data_stamps(self) -> dict[Path, Stamp | None]:
         """The stamps of the files as the workers got them. Modules are left out, whose edits count only once they are reloaded."""
@@ -220,14 +261,6 @@ class Environment:
         if ANY_MODULE not in reached.others:
             code = code.only(reached.own | sys.modules.keys())
         return code if ARGUMENTS in reached.others else replace(code, settings=without_arguments(code.settings))
-
-    def _subclasses_in_script(self) -> list[str]:
-        """The classes of the script that derive from one of the user's."""
-        kinds = [kind for kind in vars(sys.modules["__main__"]).copy().values() if issubclass(type(kind), type)]
-        bases = {
-            kind.__name__: [base.__module__.partition(".")[0] for base in kind.__bases__] for kind in kinds if kind.__module__ == "__main__"
-        }
-        return [name for name, modules in bases.items() if any(module == "__main__" or module in self._modules for module in modules)]
 
     def layers(self, selection: Selection, tree: Tree) -> list[Layer]:
         """What the cluster keeps between jobs: the packages or a cached setup, and large data among the files of `tree`."""
@@ -264,7 +297,10 @@ class Environment:
             if target and is_shipped and tree.get(target) in (None, path.resolve()):
                 tree[target] = content
         libraries = {path.parent for path in own} | ({self._script.file[0].parent} if self._script and self._script.file else set())
-        start = start._replace(libraries=sorted(map(str, libraries)), changes=code.changes)
+        reach = self.reach or Reach()
+        # Calls that an executor gets later may reach further modules.
+        changes = [each for each, _ in code.changes if not start.is_durable or each.module.partition(".")[0] in reach.modules]
+        start = start._replace(libraries=sorted(map(str, libraries)), changes=changes, reach=reach, known_classes=self._known_classes)
         if self._script:
             start = start._replace(script=self._add_script(self._script, tree))
         tree[START] = Content(encode(start))

@@ -6,20 +6,22 @@ import contextlib
 import importlib.util
 import itertools
 import os
+import pickle
 import sys
 import sysconfig
 import time
-import warnings
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from importlib.machinery import ModuleSpec
 from pathlib import Path
 
-from .._errors import JobWarning, VersionWarning, log
+from .._errors import log
 from .._files._archive import Content, Stamp, is_key, stamp
 from .._files._distributions import ALWAYS_SHIPPED
 from .._protocol import Change
 from .._replies._outcomes import show_notes
+from .._state._carried import Carried
+from .._state._references import References
 from .._state._settings import find_settings
 from ._sources import Loaded, is_current, loaded_code
 
@@ -39,8 +41,8 @@ class Code:
     files: dict[str, tuple[Path, Content]] = field(default_factory=dict)
     #: The attributes of modules that the program had set when the snapshot was taken.
     settings: bytes = b""
-    #: The program's other changes to the modules. These are only for a warning, so they need no new workers.
-    changes: list[Change] = field(default_factory=list, compare=False)
+    #: The program's other changes to the modules, which a worker repeats once calls reach the module.
+    changes: list[Carried] = field(default_factory=list, compare=False)
 
     def sources(self) -> dict[str, bytes]:
         """The source of each module, by its name."""
@@ -53,7 +55,7 @@ class Code:
         roots = [root for paths in places.values() for root in paths]
         # All bytecode stays, because that of a single-file module is not below the module's path.
         files = {place: file for place, file in self.files.items() if place.endswith(".pyc") or any(map(file[0].is_relative_to, roots))}
-        return Code(places, files, self.settings, [change for change in self.changes if change.module.partition(".")[0] in places])
+        return Code(places, files, self.settings, self.changes)
 
 
 def _is_private(directory: Path) -> bool:
@@ -143,14 +145,16 @@ class OwnModules:
         self._workdir, self._has_initializer = workdir, has_initializer
         self._sends_settings = sends_settings
         self._warned: set[str] = set()
+        #: Adds the values to changes, given the sources of the imported modules.
+        self.carry: Callable[[list[Change], Mapping[str, bytes]], list[Carried]] = lambda *_: []
         self._code = Code()
+        self._added: Carried | None = None
         self._directory = _main_directory()
         self._places = _beside_main(self._directory)
         #: The files of each top-level module, as they were on the disk when it was first seen or last reloaded.
         self._on_disk: dict[str, dict[str, tuple[Path, Content]]] = {}
         self._stamps: dict[str, dict[Path, Stamp | None]] = {}
         self._next_data_check = 0.0
-        self._without_data: set[str] = set()
         self._loaded: dict[str, Loaded] = {}
         #: The `__spec__` of each top-level module that has been examined. Another object there shows that it was reloaded.
         self._specs: dict[str, object] = {}
@@ -184,6 +188,11 @@ class OwnModules:
     def data_stamps(self) -> dict[Path, Stamp | None]:
         return {path: old for name in self._on_disk for path, old in self._stamps[name].items()}
 
+    def add_change(self, carried: Carried) -> None:
+        """Adds a change to this and later snapshots, in place of the last one that was added."""
+        kept = [each for each in self._code.changes if each is not self._added]
+        self._code, self._added = replace(self._code, changes=[carried, *kept]), carried
+
     def renew(self) -> None:
         """Makes the next snapshot another object, which gets new workers."""
         self._code, self._next_data_check = replace(self._code), 0.0
@@ -216,14 +225,20 @@ class OwnModules:
             sources = {name: loaded.source.data for name, loaded in self._loaded.items() if self._sends_settings}
             settings, changes, notes = find_settings(sources)
             if (files, settings) != (self._code.files, self._code.settings):
-                self._code = Code(dict(self._places), files, settings, changes)
+                carried = [*filter(None, [self._added]), *self.carry(changes, sources), *self._edits(sources, settings)]
+                self._code = Code(dict(self._places), files, settings, carried)
         self._imports = imports
         show_notes([] if self._has_initializer else notes, self._warned)
-        for name in self._without_data & sys.modules.keys():
-            self._without_data.remove(name)
-            limit = f"more than {DATA_BYTES >> 20} MiB or {_DATA_FILES:,} files of data"
-            warnings.warn(f"the package {name} has {limit}, so workers get only its code: pass workdir=", JobWarning, stacklevel=1)
         return self._code
+
+    def _edits(self, modules: Iterable[str], settings: bytes) -> Iterator[Carried]:
+        """The functions and constants that workers get in another version than this process has loaded."""
+        sent = {(setting.module, setting.path[0]) for setting in pickle.loads(settings)}
+        for module in sorted(modules):
+            problem = f"{self._loaded[module].spec.origin} has changed since it was imported: reload the module {module}"
+            for name in self._loaded[module].differences:
+                if (module, name) not in sent:
+                    yield Carried(Change(module, tuple(name.split(".")), problem=problem), References())
 
     def _find_places(self) -> None:
         for name, module in sys.modules.copy().items():
@@ -242,7 +257,7 @@ class OwnModules:
         for path in reversed(self._places[name]):  # The first part of a namespace package wins.
             data = _data_files(name, path)
             if data is None and not (self._workdir and path.resolve().is_relative_to(self._workdir)):
-                self._without_data.add(name)
+                log.info("coterie: the package %s has too much data, so workers get only its code", name)
             paths |= dict(code_files(name, path)) | (data or {})
         files = {}
         for place, path in paths.items():
@@ -262,10 +277,7 @@ class OwnModules:
             if root is None:
                 continue
             place = path.name if path == root else (top / path.relative_to(root)).as_posix()
-            is_new, loaded = name not in self._loaded, loaded_code(spec, names)
-            if is_new and loaded.difference:
-                change = f"{path} has changed since it was imported, so workers get another version of {loaded.difference}"
-                warnings.warn(f"{change}: reload the module {name}", VersionWarning, stacklevel=1)
+            loaded = loaded_code(spec, names)
             self._loaded[name], files[place] = loaded, (path, loaded.source)
             if loaded.bytecode:
                 cache = f"__pycache__/{path.stem}.{sys.implementation.cache_tag}.pyc"

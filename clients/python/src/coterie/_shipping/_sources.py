@@ -32,8 +32,8 @@ class Loaded:
     source: Content
     #: A bytecode file, if the source that was loaded is gone.
     bytecode: Content | None
-    #: A name that workers will have in another version, if neither the loaded source nor its bytecode was found.
-    difference: str | None
+    #: The names that workers will have in another version, if neither the loaded source nor its bytecode was found.
+    differences: list[str]
     code: CodeType | None
     #: The module's functions and the identities of its globals, which change when it is patched.
     mark: object
@@ -78,7 +78,7 @@ def _find(spec: ModuleSpec, names: dict[str, Any], before_patch: Loaded | None) 
         source = Content.of(path)
     except OSError:
         source = Content(b"")
-    on_disk = Loaded(spec, source, None, None, None, _mark(names))
+    on_disk = Loaded(spec, source, None, [], None, _mark(names))
     # Another loader, such as pytest's, changes the code that it loads.
     if type(spec.loader) is not SourceFileLoader:
         return on_disk
@@ -96,7 +96,7 @@ def _find(spec: ModuleSpec, names: dict[str, Any], before_patch: Loaded | None) 
     # A program may set a constant itself, so one that differs counts only if there has been an edit.
     constants = names if len(candidates) > 1 or source.mtime_ns > _IMPORTED_AT_NS else {}
     differences, best = min(((_differences(each.code, functions, constants), each) for each in candidates), key=lambda pair: len(pair[0]))
-    return replace(best, difference=differences[0] if differences else None)
+    return replace(best, differences=differences)
 
 
 def _cached(spec: ModuleSpec) -> tuple[Content, CodeType | None]:
@@ -164,7 +164,7 @@ def _constants(code: CodeType) -> dict[str, object]:
 def _differences(code: CodeType | None, functions: dict[str, CodeType], names: dict[str, Any]) -> list[str]:
     """The names that `code` would define differently."""
     if code is None:
-        return ["its code", *functions, *names]
+        return ["", *functions, *names]
     versions = defaultdict(list)
     for name, inner in _nested(code):
         versions[name].append(inner)

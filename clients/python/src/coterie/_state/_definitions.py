@@ -2,7 +2,7 @@
 
 As in a process pool, all calls of a worker process share them, and see what the initializer and earlier calls have changed.
 Unlike there, the client can change them. The worker then replaces only those, unless the initializer has set them, and warns
-if what calls have stored in others may be derived from the old values.
+if what calls have stored in others may be derived from the old values. If that would lose what calls have stored, the call fails.
 
 Pickles refer to the functions here. A token stands for an object of the client, which keeps that object alive.
 """
@@ -12,6 +12,7 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import logging
+import operator
 import pickle
 import random
 import sys
@@ -23,13 +24,14 @@ from typing import Any
 from .._attributes import Place
 from .._pickling import CACHED, Pickler, classes, load_parts, reduce_function, tokens
 from . import _class_hooks
-from ._shared import SharedObjects
+from ._shared import Marks, SharedObjects, are_counters, can_merge, conflict, holder_of
+from ._snapshots import Snapshot
 from ._stable import UNTRACKED
 
 _MISSING = object()
 _SINGLETONS = (type, FunctionType, ModuleType, logging.Logger, random.Random)
-#: A larger value is not checked for changes by the hooks of classes.
-_REGISTRY_BYTES = 1 << 20
+#: The entries of a larger value are not told apart, because fingerprints for them would double the time of its arrival.
+_SPLIT_BYTES, _SPLIT_ENTRIES = 1 << 20, 10_000
 _Key = tuple[int, str]
 _Holder = dict[str, Any] | type
 #: Makes new memory for the buffers of a pickle.
@@ -38,27 +40,39 @@ _Buffers = Callable[[], Iterable[bytearray | memoryview]]
 notes: list[str] = []
 #: The attributes that `Setting`s have set in this worker: by full name, the object that has each, and the attribute's name.
 settings: dict[str, tuple[object, str]] = {}
+#: The `Start.known_classes`.
+known_classes: set[int] = set()
+#: What the script's functions find in place of built-in functions.
+_overrides: dict[str, object] = {}
 
 
 def fingerprint(value: object, limit: int) -> bytes | None:
     return _inspect(value, limit)[0]
 
 
-shared = SharedObjects(lambda value, limit: _inspect(value, limit, has_anchors=False)[0], notes)
+shared = SharedObjects(lambda value, limit: _inspect(value, limit, has_anchors=False)[0])
 
 
-def _inspect(value: object, limit: int = sys.maxsize, has_anchors: bool = True) -> tuple[bytes | None, Pickler]:
-    """The fingerprint, or None if the value cannot be pickled in `limit` bytes, and a pickler whose memo lists its parts."""
-    digest = hashlib.sha256()
-
+def _limited_pickler(limit: int, take: Callable[[memoryview], object]) -> Pickler:
     def write(data: bytes) -> None:
         nonlocal limit
         raw = pickle.PickleBuffer(data).raw()
         if (limit := limit - len(raw)) < 0:
             raise OverflowError
-        digest.update(raw)
+        take(raw)
 
-    pickler = _ShallowPickler(SimpleNamespace(write=write))
+    return _ShallowPickler(SimpleNamespace(write=write))
+
+
+def check_size(value: object, limit: int) -> None:
+    """Raises `OverflowError` as soon as the value's pickle exceeds `limit` bytes."""
+    _limited_pickler(limit, len).dump(value)
+
+
+def _inspect(value: object, limit: int = sys.maxsize, has_anchors: bool = True) -> tuple[bytes | None, Pickler]:
+    """The fingerprint, or None if the value cannot be pickled in `limit` bytes, and a pickler whose memo lists its parts."""
+    digest = hashlib.sha256()
+    pickler = _limited_pickler(limit, digest.update)
     if has_anchors:
         pickler.memo = {id(part): (index, part) for index, part in enumerate(_state.anchors)}  # Anchors count by identity only.
     try:
@@ -112,10 +126,16 @@ class _Variable:
     #: Numbers the `install` that brought the value. Values of the same one share the objects that they share in the client.
     installation: int = 0
     is_initialized: bool = False
+    #: The value is an object of a module, whose changes `shared` tracks.
+    is_shared: bool = False
     #: How often the client had bound the name to another object.
     binding: int = 0
     #: The name of another variable that the client has changed since this one last arrived, for a warning.
     outdated_by: str = ""
+    #: For a small dictionary or plain object, the marks of its entries on arrival.
+    entries: Marks | None = None
+    #: What `absorb` has found, until the client's new value has been noted.
+    added: dict[object, object] | None = None
 
     @property
     def value(self) -> object:
@@ -131,14 +151,34 @@ class _Variable:
 
     def has_changed(self) -> bool:
         value = self.value
-        return self.is_initialized or value is not self.received or value is not _MISSING and _inspect(value)[0] != self.fingerprint
+        if self.is_initialized or value is not self.received:
+            return True
+        return value is not _MISSING and not self.is_shared and _inspect(value)[0] != self.fingerprint
 
     def is_anchor(self) -> bool:
         return any(self.value is each for each in _state.anchors)
 
-    def contents(self) -> bytes | None:
-        """A fingerprint that also covers anchors."""
-        return _inspect(self.value, _REGISTRY_BYTES, has_anchors=False)[0]
+    def note_entries(self) -> None:
+        value = self.value
+        self.is_shared = id(value) in shared.places
+        has_entries = (
+            not self.is_shared and can_merge(value) and isinstance(holder_of(value), dict) and len(holder_of(value)) <= _SPLIT_ENTRIES
+        )
+        self.entries = shared.marks(holder_of(value)) if has_entries and _inspect(value, _SPLIT_BYTES)[0] else None
+
+    def absorb(self, own: Any) -> bool:
+        """Adds what calls have changed in `own` to the client's new value, entry by entry. False if a change would be lost."""
+        old, value = self.entries, self.value
+        if old is None or type(value) is not type(own):
+            return False
+        ours, theirs = ({key: shared.marks({key: part})[key] for key, part in holder_of(each).items()} for each in (own, value))
+        keys = [key for key in old | ours if ours.get(key) not in (old.get(key), theirs.get(key))]
+        if not isinstance(value, dict):
+            return old.keys().isdisjoint(keys)  # An attribute that a call has added is a cache, which the new state needs afresh.
+        if any(theirs.get(key) != old.get(key) and not are_counters(theirs.get(key), ours.get(key)) for key in keys):
+            return False
+        self.added = {key: holder_of(own).get(key, _MISSING) for key in keys}
+        return True
 
     def has_cached_results(self) -> bool:
         value = self.value
@@ -165,9 +205,8 @@ class _State:
         #: During an installation: the variables so far, and the worker's own values of those that it has changed.
         self.arrived: dict[_Key, _Variable] = {}
         self.changed: dict[_Key, object] = {}
-        #: During an installation that runs hooks of classes: the contents, before the first, of the values that the worker may keep.
-        self.before_hooks: dict[_Key, bytes | None] | None = None
-        self.modules_before_hooks: dict[str, bytes | None] = {}
+        #: Whether the installation has run hooks of classes.
+        self.has_run_hooks = False
 
     def variable(self, holder: _Holder, name: str) -> _Variable:
         return self.variables.setdefault((id(holder), name), _Variable(holder, name))
@@ -194,7 +233,15 @@ def forget() -> None:
 def namespace(token: int, basics: dict[str, Any]) -> dict[str, Any]:
     if token not in _state.namespaces:
         _state.namespaces[token] = _state.modules.get(basics.get("__name__", ""), basics)
+        if basics.get("__name__") == "__main__":
+            basics.update(_overrides)
     return _state.namespaces[token]
+
+
+def override_builtin(name: str, function: object) -> None:
+    _overrides[name] = function
+    for names in of_script()[:-1]:
+        names.setdefault(name, function)
 
 
 def of_script() -> list[dict[str, Any]]:
@@ -239,14 +286,34 @@ def make_class(token: int, make: Callable[..., type], args: tuple[object, ...]) 
             # The results of all workers that have this definition are then of one class.
             tracker = hashlib.sha256(b"%d" % token + _state.installing).hexdigest()
             args = (*args[:4], *(tracker if arg == UNTRACKED else arg for arg in args[4:]))
-        if _state.before_hooks is None and any(each in tokens or shared.is_users(each.__module__) for each in _class_hooks.owners(args)):
-            _state.modules_before_hooks = _delivered_to_modules()
-            own = {key: variable for key, variable in _state.variables.items() if key not in _state.arrived or variable.is_anchor()}
-            _state.before_hooks = {key: variable.contents() for key, variable in own.items()}
-        kind = _class_hooks.rebuild(make, args)
+        has_hooks = any(each in tokens or shared.is_users(each.__module__) for each in _class_hooks.owners(args))
+        with _undoing_hooks(token in known_classes) if has_hooks else contextlib.nullcontext():
+            kind = _class_hooks.rebuild(make, args)
         classes[token] = _state.classes[id(kind)] = kind
         tokens[kind] = token
     return classes[token]
+
+
+@contextlib.contextmanager
+def _undoing_hooks(is_known: bool) -> Iterator[None]:
+    """Undoes what the hooks of a class do to values from the client, which have that already or get it when they next arrive.
+
+    Anchors and the values in modules do not arrive again, so they keep the effect unless the class `is_known` to them.
+    """
+    _state.has_run_hooks = True
+    own = [each for key, each in _state.variables.items() if (is_known if each.is_anchor() else key not in _state.arrived)]
+    variables = [(each, each.value) for each in own]
+    attributes = [(holder, name, getattr(holder, name, None)) for holder, name in settings.values() if is_known]
+    snapshot = Snapshot([*(each[-1] for each in (*variables, *attributes)), *(shared.delivered() if is_known else ())])
+    try:
+        yield
+    finally:
+        snapshot.restore()
+        for variable, value in variables:
+            variable.set(value)
+        for holder, name, value in attributes:
+            if getattr(holder, name, None) is not value and isinstance(value, int):  # A count of the classes.
+                setattr(holder, name, value)
 
 
 def set_class_state(kind: type, state: tuple[Callable[..., object], tuple[dict[str, object], object]]) -> None:
@@ -264,44 +331,29 @@ def install(definitions: bytes, buffers: _Buffers = tuple) -> list[object]:
     bindings = None
     try:
         *_, (bindings, anchors, contents) = load_parts(definitions, 5, buffers())
-        if _state.before_hooks is not None:
+        if _state.has_run_hooks:
             # Hooks have registered classes in values that already had them. The classes exist now, so fresh values stay as they are.
             *_, (bindings, anchors, contents) = load_parts(definitions, 5, buffers())
         for place, values in contents:
             if shared.merge(place, values):
-                _state.modules_before_hooks.pop(".".join(place), None)
                 for variable in _state.variables.values():
                     variable.outdated_by = place[1]
     finally:
         arrived, changed, _state.arrived, _state.changed = _state.arrived, _state.changed, {}, {}
-        before_hooks, _state.before_hooks = _state.before_hooks, None
-        _settle(arrived, changed, bindings)
-    if before_hooks is not None:
-        _report_hooks(before_hooks)
+        _state.has_run_hooks = False
+        problem = _settle(arrived, changed, bindings)
+    if problem:
+        raise problem
     _state.installed = definitions
     return list(anchors)
 
 
-def _delivered_to_modules() -> dict[str, bytes | None]:
-    """Fingerprints of the client's values in modules, by their full names."""
-    values = {name: getattr(holder, attribute, None) for name, (holder, attribute) in settings.items()}
-    values |= {".".join(place): value for place, value in shared.delivered().items()}
-    return {name: _inspect(value, _REGISTRY_BYTES, has_anchors=False)[0] for name, value in values.items()}
+def _settle(arrived: dict[_Key, _Variable], changed: dict[_Key, object], bindings: dict[_Key, int] | None) -> RuntimeError | None:
+    """After `install` has set the client's values, restores those of the worker that stay. `bindings` is None after an error.
 
-
-def _report_hooks(before: dict[_Key, bytes | None]) -> None:
-    """Warns of what hooks have changed in the values that the worker keeps."""
-    changed = [_state.variables[key] for key, contents in before.items() if _state.variables[key].contents() != contents]
-    names = [variable.name for variable in changed if variable.is_anchor() or variable.has_changed()]
-    now = _delivered_to_modules()
-    names += [name for name, contents in _state.modules_before_hooks.items() if now.get(name) != contents]
-    for name in names:
-        problem = f"__init_subclass__ or a metaclass has run again in a worker, and changed {name}"
-        notes.append(f"{problem}: pass a spawn context")
-
-
-def _settle(arrived: dict[_Key, _Variable], changed: dict[_Key, object], bindings: dict[_Key, int] | None) -> None:
-    """After `install` has set the client's values, restores those of the worker that stay. `bindings` is None after an error."""
+    Returns an error if the two cannot be combined. The worker's values then stay too, so that the same call fails again.
+    """
+    problem = None
     _state.installations += 1
     for key in [key for key in changed if arrived[key].is_initialized or bindings is None]:
         arrived.pop(key).set(changed.pop(key))
@@ -313,9 +365,11 @@ def _settle(arrived: dict[_Key, _Variable], changed: dict[_Key, object], binding
             arrived[key].binding = binding
             same.discard(key)
             edited.discard(key)
-    for name in sorted(key[1] for key in edited if not isinstance(changed[key], (type, FunctionType, CACHED))):
-        problem = f"both this process and calls have changed {name}, so workers have dropped the changes of the calls"
-        notes.append(f"{problem}: keep what calls change, such as a random number generator, in a global of its own")
+    for key in sorted(edited):
+        if not isinstance(changed[key], (type, FunctionType, CACHED)) and not arrived[key].absorb(changed[key]):
+            problem = conflict(key[1])
+            arrived.pop(key).set(changed.pop(key))
+            del inspected[key]
     if replaced := [key[1] for key in arrived.keys() - same if arrived[key].fingerprint]:
         for variable in _state.variables.values():
             variable.outdated_by = min(replaced)
@@ -323,20 +377,31 @@ def _settle(arrived: dict[_Key, _Variable], changed: dict[_Key, object], binding
     for group in _sharing({key: _mutable_parts(pickler) for key, (_, pickler) in inspected.items()} if kept else {}):
         if group <= same and len({arrived[key].installation for key in group}) == 1:
             kept |= group if group & kept else set()
-        elif lost := group & kept:
-            kept -= lost
+        elif lost := {key for key in group & kept if not arrived[key].absorb(changed[key])}:
             names, others = (", ".join(sorted(name for _, name in keys)) for keys in (lost, group))
             remedy = "use them all in the initializer"
-            print(f"coterie: this worker has dropped its changes to {names}, because {others} share objects ({remedy})", file=sys.stderr)
+            problem = RuntimeError(f"calls have changed {names}, which would be lost, because {others} share objects: {remedy}")
+            for key in group:
+                variable = arrived.pop(key)
+                variable.added = None
+                variable.set(changed.get(key, variable.received))
+        else:
+            kept -= group
     for key, variable in arrived.items():
         cause, variable.outdated_by = variable.outdated_by, ""
+        added, variable.added = variable.added, None
         if key in kept:
             variable.set(changed.get(key, variable.received))
-            if cause and key in changed and variable.may_be_cache():
-                problem = f"{cause} has changed, and workers keep what calls have stored in {variable.name}"
-                notes.append(f"{problem}: if that depends on {cause}, define {variable.name} again")
         else:
             variable.received, variable.fingerprint, variable.installation = variable.value, inspected[key][0], _state.installations
+            variable.note_entries()
+            for entry, part in (added or {}).items():
+                holder = holder_of(variable.value)
+                holder.pop(entry, None) if part is _MISSING else operator.setitem(holder, entry, part)
+        if cause not in ("", variable.name) and (added or key in kept and key in changed) and variable.may_be_cache():
+            risk = f"{cause} has changed, and workers keep what calls have stored in {variable.name}"
+            notes.append(f"{risk}: if that depends on {cause}, define {variable.name} again")
+    return problem
 
 
 def _sharing(parts: dict[_Key, set[int]]) -> list[set[_Key]]:

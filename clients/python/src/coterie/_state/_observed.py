@@ -1,4 +1,4 @@
-"""In the client: finds the globals of the user's modules that have changed since their import. `_arrivals` checks them in a worker."""
+"""In the client: finds the globals of the user's modules that have changed since their import. `_carried` adds their values."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def changes(module: str, literals: Mapping[str, object], sent: Container[Path], 
         if _at_first_sight.get(module, (None,))[0] is not spec:
             _at_first_sight[module] = spec, now
         before = _at_first_sight[module][1] | {(name,): mark(value) for name, value in literals.items()}
-    old_names = {path[0] for path in before}
+    old_names, whole = {path[0] for path in before}, set[str]()
     for path, current in now.items():
         is_loaded_lazily = "__getattr__" in names and path[0] not in old_names
         if path in sent or path[:1] in sent or is_loaded_lazily:
@@ -83,5 +83,10 @@ def changes(module: str, literals: Mapping[str, object], sent: Container[Path], 
         # A registry may have been filled before it was first seen, and its functions are no cache.
         if (has_changed or current.code and (current != old or known is not spec)) and not _belongs_elsewhere(module, names.get(path[0])):
             field = "state" if has_changed else "code"
-            name = ".".join((module, *(path if path[0] in old_names and path[:1] not in before else path[:1])))
-            yield Change(module, path, name, field, getattr(current, field), getattr(old, field, None))
+            # An object that is new as a whole travels as one.
+            is_whole = len(path) > 1 and (path[0] not in old_names or path[:1] in before)
+            if not is_whole:
+                yield Change(module, path, field, getattr(current, field))
+            elif path[0] not in whole:
+                whole.add(path[0])
+                yield Change(module, path[:1])

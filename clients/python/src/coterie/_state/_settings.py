@@ -14,7 +14,6 @@ import marshal
 import os
 import pickle
 import sys
-import warnings
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from types import ModuleType
@@ -24,21 +23,14 @@ from .._attributes import is_plain
 from .._pickling import dumps
 from .._protocol import Change, Setting
 from . import _observed
+from ._carried import MOST_BYTES
+from ._marks import is_installed
+from ._readers import parse, readers_of
 
 _MUTATORS = {"add", "append", "clear", "discard", "extend", "insert", "pop", "popitem", "remove", "setdefault", "sort", "update"}
 _MISSING, _LAZY = object(), object()
-#: The largest value that is sent because a function has stored it.
-_STORED_BYTES = 32 << 20
-_REPORTERS = {"print", "debug", "info", "warn", "warning", "error", "exception", "close"}
 #: A name and the attributes that follow it.
 _Path = tuple[str, ...]
-
-
-def _parse(source: str | bytes) -> ast.Module:
-    with contextlib.suppress(SyntaxError, ValueError, RecursionError), warnings.catch_warnings():
-        warnings.simplefilter("ignore")  # The import has shown the compiler's warnings.
-        return ast.parse(source)
-    return ast.Module([], [])
 
 
 def _path(node: ast.AST) -> _Path:
@@ -70,8 +62,8 @@ class _Writer(NamedTuple):
     is_lazy: bool
     returns: bool
     has_parameters: bool
-    #: It has a statement that is only a call, such as `random.seed(seed)`, and so may have other effects.
-    has_effects: bool
+    #: What it calls in statements of their own, such as `numpy.random.seed(seed)`, and so only for the effect.
+    calls: list[_Path]
     runs_at_import: bool
 
 
@@ -110,7 +102,7 @@ def _writers(tree: ast.Module) -> Iterator[_Writer]:
                 is_lazy=any(path[0] in tested for path in writes),
                 returns=any(isinstance(node, ast.Return) and node.value for node in nodes),
                 has_parameters=bool(parameters),
-                has_effects=any(getattr(call, "attr", getattr(call, "id", "")) not in _MUTATORS | _REPORTERS for call in calls),
+                calls=list(filter(None, map(_path, calls))),
                 runs_at_import=function.name in called,
             )
 
@@ -118,7 +110,7 @@ def _writers(tree: ast.Module) -> Iterator[_Writer]:
 @functools.lru_cache(maxsize=4096)
 def _defaults(source: bytes) -> tuple[dict[str, object], dict[str, object], list[_Writer]]:
     """Returns the literal globals that the module never changes, those that its import leaves unchanged, and its `_Writer`s."""
-    tree = _parse(source)
+    tree = parse(source)
     literals: dict[str, object] = {}
     for node in tree.body:
         if isinstance(node, ast.ImportFrom) and node.names[0].name == "*":
@@ -177,17 +169,27 @@ def _written_by(writer: _Writer, names: dict[str, Any], defaults: dict[str, obje
         if writer.is_lazy:
             if data is None or type(value) is bool or writer.returns and (is_in_place or not writer.has_parameters):
                 yield path, _LAZY, is_in_place, is_new
-        elif data is None or len(data) > _STORED_BYTES or is_in_place and type(value) not in (dict, list, set):
+        elif data is None or len(data) > MOST_BYTES or is_in_place and type(value) not in (dict, list, set):
             continue
         elif is_new or folder not in data:  # A path within the module's folder is not sent, since the worker has its own.
             yield path, value, is_in_place, is_new
+
+
+def _setters(writer: _Writer, names: dict[str, Any]) -> Iterator[str]:
+    """The functions of installed packages that the writer calls for their effect. Nothing tells what that was."""
+    for first, *rest in writer.calls:
+        value = names.get(first)
+        module = value if type(value) is ModuleType else sys.modules.get(value.__module__) if inspect.isroutine(value) else None
+        file, name = getattr(module, "__file__", None) or "", getattr(module, "__name__", "")
+        if is_installed(file) and name.partition(".")[0] not in sys.stdlib_module_names:
+            yield ".".join((first, *rest))
 
 
 def _written_by_main(modules: Mapping[str, bytes]) -> Iterator[tuple[str, _Path, object, bool]]:
     """The attributes of these modules that the script or notebook has a statement to change."""
     names = vars(sys.modules["__main__"])
     for source in names.get("_ih") or ["".join(linecache.getlines(names.get("__file__") or ""))]:
-        for (first, *rest), is_in_place in _writes(_parse(source)):
+        for (first, *rest), is_in_place in _writes(parse(source)):
             value, module, start = names.get(first, _MISSING), "", 0
             for index, name in enumerate(rest):
                 if issubclass(type(value), ModuleType):
@@ -206,7 +208,7 @@ class Settings(NamedTuple):
     pickled: bytes
     #: The changed globals that are not among the pickled settings.
     changes: list[Change]
-    #: Warnings about functions whose globals arrive, but not their other effects.
+    #: Warnings about functions whose globals arrive, but not their effects on installed packages.
     notes: list[str]
 
 
@@ -223,8 +225,8 @@ def find_settings(modules: Mapping[str, bytes]) -> Settings:
                     lazy[module].add(path)
                     continue
                 found[module, path] = value, is_in_place
-                if is_new and writer.has_effects and not writer.returns:
-                    problem = f"workers get the globals that {module}.{writer.name} has set, but not its other effects"
+                if is_new and not writer.returns and (setter := next(_setters(writer, names), None)):
+                    problem = f"workers get the globals that {module}.{writer.name} has set, but not the effect of its {setter}()"
                     notes.add(f"{problem}: call it in an initializer=")
         for name, default in fixed.items():
             if not _differs(value := names.get(name, default), default):
@@ -235,10 +237,12 @@ def find_settings(modules: Mapping[str, bytes]) -> Settings:
     found |= {(module, path): (value, is_in_place) for module, path, value, is_in_place in _written_by_main(modules)}
     settings = []
     for (module, path), (value, is_in_place) in found.items():
-        with contextlib.suppress(Exception):  # A value that cannot be pickled is reported among the changes.
+        with contextlib.suppress(Exception):  # A value that cannot be pickled is among the changes.
             settings.append(Setting(module, path, dumps(value), is_in_place))
     changes: list[Change] = []
     for module, source in sorted(modules.items()):
-        sent = {setting.path for setting in settings if setting.module == module}
+        # A container that other modules may fill is also among the changes, which a worker applies after importing those.
+        own = (setting for setting in settings if setting.module == module)
+        sent = {each.path for each in own if not (each.is_in_place and readers_of(module, each.path[0], modules))}
         changes += _observed.changes(module, _defaults(source)[1], sent, lazy[module])
     return Settings(pickle.dumps(settings), changes, sorted(notes))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import locale
 import os
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 
 from . import _start_environment
 
@@ -40,8 +40,7 @@ def adopt(variables: Mapping[str, str]) -> None:
     os.environ.update({name: value for name, value in variables.items() if not _LOCALE.fullmatch(name) or _has_locale(value)})
 
 
-def withheld(read: Iterable[str], sent: Iterable[str]) -> Iterator[str]:
-    """A warning for each variable that calls read and that would differ in a process pool."""
-    for name in sorted(os.environ.keys() & set(read).difference(sent)):
-        if not _LOCAL.fullmatch(name) or _start_environment.inherited().get(name) != os.environ[name]:
-            yield f"calls may read the variable {name}, which workers do not get: pass env={{{name!r}: os.environ[{name!r}]}}"
+def withheld(read: Iterable[str], sent: Iterable[str]) -> list[str]:
+    """Those of the variables which calls may read that a process pool would have, and that workers do not get."""
+    names = sorted(os.environ.keys() & set(read).difference(sent))
+    return [name for name in names if not _LOCAL.fullmatch(name) or _start_environment.inherited().get(name) != os.environ[name]]

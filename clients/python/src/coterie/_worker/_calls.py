@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import functools
-import importlib
 import multiprocessing
 import os
 import pickle
@@ -18,7 +16,6 @@ from types import FunctionType
 from typing import Any, TypeVar
 
 from .. import _arrays
-from .._attributes import note_failed_import
 from .._pickling import PLAIN_START, SHARE_NOTHING, DurablePickler, ResultPickler, dump_parts, dumps, load_parts
 from .._protocol import (
     INITIALIZER,
@@ -32,13 +29,12 @@ from .._protocol import (
     News,
     Raised,
     Received,
-    Setting,
     Start,
     encode,
     encode_outcome,
 )
-from .._state import _definitions, _inherited, _spawn
-from . import _main_module
+from .._state import _definitions, _inherited, _refusals, _spawn
+from . import _guards, _main_module, _programs
 from ._arrivals import Arrivals
 from ._correction import CORRECTION, Correction
 from ._imports import Imports, Originals
@@ -72,6 +68,7 @@ def _pickle_exception(error: BaseException) -> bytes | None:
 
 
 def _describe(error: BaseException) -> bytes:
+    _refusals.forget()
     _arrays.add_remedy(error)
     frames = error.__traceback__
     modules = {frame.f_globals.get("__name__") for frame, _ in traceback.walk_tb(frames)}
@@ -93,6 +90,7 @@ def _describe(error: BaseException) -> bytes:
             traceback=f"on {os.environ.get('COTERIE_NODE', 'a node')}:\n{text.rstrip()}",
             exception=_pickle_exception(error),
             missing_module=error.name if isinstance(error, ModuleNotFoundError) else None,
+            missing_program=_programs.missing(error),
         )
     )
 
@@ -109,6 +107,7 @@ def _run(parts: list[Any]) -> object:
         return callable_(*args, **kwargs)
     finally:
         _definitions.shared.after_run()
+        _refusals.check()
 
 
 def _timed(items: Iterable[T]) -> Iterator[T]:
@@ -126,26 +125,6 @@ def run_chunk(mapper: Callable[[Any], list[Any]], task: tuple[Callable[..., obje
 
 def map_chunk(function: Callable[..., object], chunk: Sequence[tuple[object, ...]]) -> list[object]:
     return [function(*args) for args in _timed(chunk)]
-
-
-def _apply(setting: Setting) -> None:
-    try:
-        module = importlib.import_module(setting.module)
-    except Exception as error:
-        note_failed_import(error)
-        return  # A call that needs the module fails in the same way.
-    name = ".".join((setting.module, *setting.path))
-    try:
-        value, holder = pickle.loads(setting.value), functools.reduce(getattr, setting.path[:-1], module)
-        own: Any = getattr(holder, setting.path[-1], None)
-        if setting.is_in_place and type(value) in (dict, list, set) and isinstance(own, type(value)):
-            own.clear()
-            own.extend(value) if isinstance(own, list) else own.update(value)
-        else:
-            setattr(holder, setting.path[-1], value)
-        _definitions.settings[name] = holder, setting.path[-1]
-    except Exception as error:
-        _definitions.notes.append(f"workers cannot take over {name} ({error!r}): set it in an initializer=")
 
 
 def _initialize(path: str) -> None:
@@ -183,7 +162,9 @@ class CallRunner:
             self._looks.install()
         root = os.getcwd()
         settings, initializer = os.path.abspath(SETTINGS), os.path.abspath(INITIALIZER)
-        self._arrivals = Arrivals(start.changes, os.path.exists(initializer))
+        self._arrivals = Arrivals(start.changes)
+        _definitions.known_classes.update(start.known_classes)
+        _guards.install(start.reach)
         try:
             if start.here:
                 sys.meta_path.insert(sys.meta_path.index(PathFinder), Originals(start.originals))
@@ -192,12 +173,14 @@ class CallRunner:
             if os.path.exists(settings):
                 with open(settings, "rb") as file:
                     for setting in pickle.load(file):
-                        _apply(setting)
+                        self._arrivals.apply_setting(setting)
+            self._arrivals.reach(start.reach.modules)
             _inherited.filter_warnings(start.warning_filters)
             _inherited.set_decimal_contexts(start.decimal_contexts)
             if start.script is not None:
                 _spawn.import_script(start.script, root)
             if os.path.exists(initializer):
+                self._looks.call = -1
                 _initialize(initializer)
         except BaseException as error:
             self._failure = _describe(error)
@@ -224,9 +207,10 @@ class CallRunner:
         with self._loading():
             parts = self._parts(definitions, function, arguments)
         _inherited.set_numpy_errors(self._numpy_errors, modules)
-        # `Executor.start` sends `int`. It must not use up the check, because only later calls may bring changed objects along.
-        with contextlib.nullcontext() if parts[0] is int else self._arrivals:
+        try:
             value = _run(parts)
+        finally:
+            self._arrivals.check(function, parts)
         del parts
         try:
             return dump_parts(value, self._pickler)
@@ -244,7 +228,12 @@ class CallRunner:
         if batch.loop != self._loop and self._loop is not None:
             _definitions.forget()
         self._loop, self._last_global = batch.loop, None
+        if batch.reach:
+            _guards.install(batch.reach)
+            with self._loading():
+                self._arrivals.reach(batch.reach.modules)
         for number, call in enumerate(batch.calls, 1):
+            self._looks.call = number - 1
             try:
                 kind, payload = (Kind.RAISED, [self._failure]) if self._failure else (Kind.VALUE, self._call(*call, batch.modules))
             except ValueMissing:
@@ -264,9 +253,9 @@ class CallRunner:
                 return
 
     def news(self) -> News:
-        looks, removed = self._looks.take()
-        news = News(notes=_definitions.notes.copy(), is_spent=not self._calls_left, looks=looks, removed=removed)
-        news = news._replace(lost=self._arrivals.take_lost(), load_seconds=self._load_seconds, copy_seconds=self._copy_seconds)
+        looks, removed, uses = self._looks.take()
+        news = News(notes=_definitions.notes.copy(), is_spent=not self._calls_left, looks=looks, removed=removed, uses=uses)
+        news = news._replace(load_seconds=self._load_seconds, copy_seconds=self._copy_seconds)
         self._load_seconds = self._copy_seconds = 0.0
         _definitions.notes.clear()
         if len(sys.modules) == self._module_count:

@@ -1,4 +1,4 @@
-"""In a worker: notes what calls look for and remove in the client's project, of which the worker may have only a part.
+"""In a worker: notes what calls look for, read and remove in the client's project, of which the worker may have only a part.
 
 An audit hook sees opening, listing, removing and renaming. `os.stat` raises no event, so it is wrapped, for `exists` and its relatives.
 The client compares the notes with its own files: see `_unshipped`.
@@ -14,11 +14,13 @@ import os
 import pathlib
 import sys
 import threading
+import time
+import traceback
 from collections.abc import Callable
 from typing import Any
 
 from .._attributes import dispensable
-from .._protocol import DIRECTORY, LIBRARY, SITE, VALUES, Look, Start
+from .._protocol import DIRECTORY, LIBRARY, SITE, VALUES, Look, Start, Use
 
 #: The most paths that are noted for one batch, and the most matches of all its patterns.
 _MOST_PATHS = 1000
@@ -57,6 +59,10 @@ class Looks:
         self._matches: dict[tuple[str, str], list[str]] = {}
         self._room = _MOST_MATCHES
         self._thread = threading.local()
+        #: The place of the running call in its batch, or -1 for the initializer. None for other code, such as a script's import.
+        self.call: int | None = None
+        #: The calls that have listed, read or removed each path, by that verb, the path and the listing's pattern.
+        self._uses: dict[tuple[str, str, str], set[int]] = {}
 
     def install(self) -> None:
         handlers: dict[str, Callable[..., None]] = {
@@ -84,7 +90,7 @@ class Looks:
             accessor.stat = stat
         sys.addaudithook(hook)
 
-    def take(self) -> tuple[list[Look], list[str]]:
+    def take(self) -> tuple[list[Look], list[str], list[Use]]:
         """What calls have looked for and removed since the last `take`. A file that a call has created afterwards is not missing."""
         missing, self._missing = self._missing - dispensable, set()
         dispensable.clear()
@@ -94,7 +100,19 @@ class Looks:
         looks = [Look(theirs) for path in sorted(missing - removed) if not self._exists(path) for theirs in self._in_client(path)]
         looks += [Look(theirs, pattern, found) for (path, pattern), found in matches.copy().items() for theirs in self._in_client(path)]
         gone = [path for path in sorted(removed) if not self._exists(path)]
-        return looks, [theirs for path in gone for theirs in self._in_client(path, *self._start.out[:1])]
+        uses, self._uses = self._uses, {}
+        used: list[Use] = [
+            (verb, Look(theirs, pattern, matches.get((path, pattern), ())), sorted(calls), time.time())
+            for (verb, path, pattern), calls in uses.copy().items()
+            if verb == "read" or path in gone or (path, pattern) in matches
+            for theirs in self._in_client(path, *self._start.out[: verb == "remove"])
+        ]
+        return looks, [theirs for path in gone for theirs in self._in_client(path, *self._start.out[:1])], used
+
+    def _use(self, verb: str, path: str, pattern: str = "") -> None:
+        key = verb, path, pattern
+        if self.call is not None and (key in self._uses or len(self._uses) < _MOST_PATHS and self._in_client(path)):
+            self._uses.setdefault(key, set()).add(self.call)
 
     def _handle(self, handler: Callable[..., None], *args: object) -> None:
         """Runs a handler, ignoring the events that it causes, and its errors: the audited function deals with odd arguments itself."""
@@ -146,11 +164,16 @@ class Looks:
     def _on_remove(self, path: Any, descriptor: int | None = None) -> None:
         if descriptor in _NO_DESCRIPTOR:
             self._note(self._removed, path)
+            self._use("remove", self._normalized(os.fsdecode(path)))
 
     def _on_open(self, path: Any, mode: str | None, flags: int) -> None:
         # `os.open` has no mode, and its event does not tell whether the path is relative to a descriptor.
-        if mode and not flags & os.O_CREAT and not os.path.lexists(path):
+        if not mode or flags & os.O_CREAT:
+            return
+        if not os.path.lexists(path):
             self._on_missing(path)
+        elif not (name := os.fsdecode(path)).endswith((".py", ".pyc")):
+            self._use("read", self._normalized(name))
 
     def _on_list(self, path: Any) -> None:
         frame = sys._getframe(1)
@@ -175,3 +198,6 @@ class Looks:
             self._room -= len(found)
             if self._room > 0:
                 self._matches[path, rest] = found
+        # A module may list files for the client's sake, as with `INPUTS = glob("*.csv")`, and no call need read the result.
+        if not any(frame.f_code.co_name == "_find_and_load" for frame, _ in traceback.walk_stack(sys._getframe())):
+            self._use("list", path, rest)

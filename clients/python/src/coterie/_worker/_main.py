@@ -26,6 +26,7 @@ from typing import BinaryIO, NoReturn
 
 from .._files._written import Strays, TemporaryFiles, Watch
 from .._protocol import (
+    NO_PROGRAM,
     PRINTED_BYTES,
     RECORD_BYTES,
     SLOW_SECONDS,
@@ -228,6 +229,10 @@ def _needs(modules: list[str], has_interrupted: bool) -> Outcome:
     return Outcome(Kind.NEEDS_PACKAGES, 0, encode(Needs(modules, Platform.here(), has_interrupted)))
 
 
+def _missing_programs(outcomes: bytes) -> list[str | None]:
+    return [pickle.loads(outcome.payload).missing_program for outcome in decode_outcomes(outcomes) if outcome.kind == Kind.RAISED]
+
+
 class _Worker:
     def __init__(self, start: Start) -> None:
         self._start, self._imports, self.is_durable = start, Imports(start.manifest), start.is_durable
@@ -329,10 +334,13 @@ class _Worker:
             outcomes = Outcome(Kind.TOO_LARGE if len(batch.calls) == 1 else Kind.TOO_MANY_FILES, 0, b"").encode() * count
         if strays := self._strays.notes() + self._host_folder.notes():
             news = news._replace(notes=[*news.notes, *strays])
+        if batch.programs and (program := next(filter(batch.programs.__contains__, _missing_programs(outcomes)), None)):
+            print(f"{NO_PROGRAM}{program}", file=sys.stderr)
+            sys.exit(UNFIT_EXIT)
         if self._start.is_durable and (outcome := decode_outcomes(outcomes)[0]).kind != Kind.VALUE:
             self.relay.flush(RECORD_BYTES)
             sys.stderr.buffer.write(f"{self._failure(outcome, batch)}\n".encode(errors="replace"))
-            sys.exit(_FAILED_EXIT)
+            sys.exit(UNFIT_EXIT if any(_missing_programs(outcomes)) else _FAILED_EXIT)
         news = news._replace(temporary_files=self._temporary.first())
         (stdout, stderr, records), sizes = zip(*map(_Spool.take_end, spools, (PRINTED_BYTES, PRINTED_BYTES, sys.maxsize)), strict=True)
         return Reply(outcomes, stdout, stderr, records, news, files or [], self._name, name, sizes)
