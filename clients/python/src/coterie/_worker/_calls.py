@@ -248,7 +248,8 @@ class CallRunner:
             self._calls_left -= 1
             # The next result should still fit, so the batch ends long before the reply is full.
             is_last = now - began > batch.budget or used > min(batch.room, STREAM_BYTES) // 8 or not self._calls_left
-            yield outcome, kind == Kind.VALUE and not is_last and number < len(batch.calls)
+            # A durable map stores a listing with the call that has made it.
+            yield outcome, kind == Kind.VALUE and not is_last and number < len(batch.calls) and not self._looks.has_listings
             if is_last:
                 return
 

@@ -109,6 +109,10 @@ class Looks:
         ]
         return looks, [theirs for path in gone for theirs in self._in_client(path, *self._start.out[:1])], used
 
+    @property
+    def has_listings(self) -> bool:
+        return bool(self._matches)
+
     def _use(self, verb: str, path: str, pattern: str = "") -> None:
         key = verb, path, pattern
         if self.call is not None and (key in self._uses or len(self._uses) < _MOST_PATHS and self._in_client(path)):
