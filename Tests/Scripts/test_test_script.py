@@ -26,7 +26,7 @@ STAND_INS = {
     "scripts/lib/swift-build": """
         if [ "$1" = -c ]; then out=.build/release; else out=.build-debug/debug; fi
         echo "compile ${out##*/}" >>calls
-        mkdir -p $out && touch $out/coterie{,-static,-console,-init,-unpack}
+        mkdir -p $out && touch $out/coterie{,-static,-console,-console-static,-init,-unpack}
         if [[ $* = *--build-tests* ]]; then cp program $out/coteriePackageTests.xctest; echo "$COTERIE_ONLY_TARGETS" >$out/targets; fi""",
     "program": r"""
         if [ "$3" = --list-tests ]; then grep -o '\w*Tests' "${0%/*}/targets" | sed 's|$|.Suite/test()|'; exit; fi
