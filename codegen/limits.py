@@ -57,7 +57,7 @@ SECTIONS: dict[str, list[Limit]] = {
         Limit("sources", 64, "earlier jobs in one option of a job", note="`each`, `after` or `fileFrom`", in_python=True),
         Limit("headerBytes", MIB, "size of the input's header"),
         Limit("windowBytes", 128 * MIB, "zstd window or xz dictionary"),
-        Limit("streamShardBytes", 64 * MIB, "size of a stream leaf's shard or answer"),
+        Limit("streamShardBytes", 64 * MIB, "size of a stream leaf's shard or answer", note="with `--frames`, of each piece of an answer"),
         Limit("resultBytes", 32 * GIB, "size of a shard's result", note="it passes through its leaf's scratch directory, and its root's if the store is full"),
         Limit("checkpointBytes", 32 * GIB, "size of a checkpoint"),
         Limit("loginVariables", 2_048, "variables of an ssh login", note="with `--login-env` or `--like-ssh`"),
