@@ -205,6 +205,7 @@ def test_changes_to_modules_arrive(first: str, local: LocalCluster, tmp_path: Pa
                 yield pool.submit(look, 2).result()
             for vat, reused in [(4, 0), (4, 1), (3, 0)] * (Pool is coterie.Executor):
                 model.TABLE["a"].vat, A.size, coterie._errors.log.disabled = vat, reused, True
+                globals()[f'Unused{{reused}}'] = type('Unused', (), {{'__module__': '__main__'}})
                 job = coterie.connect().map(scale, [{len(first)}], cache=True, max_workers=1)
                 assert (job.values(), job.status()["reused"]) == ([vat], reused)
     """

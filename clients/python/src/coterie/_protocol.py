@@ -171,7 +171,8 @@ class Start(NamedTuple):
     decimal_contexts: dict[str, dict[str, Any]] = {}
     reach: Reach = Reach()
     #: The tokens of the script's classes whose `__init_subclass__` or metaclass had run when the state of the modules was taken.
-    known_classes: Sequence[int] = ()
+    #: None stands for all, as in a durable map, whose cache must not depend on classes that no call uses.
+    known_classes: Sequence[int] | None = None
 
 
 class Setting(NamedTuple):

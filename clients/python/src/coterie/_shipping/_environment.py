@@ -6,6 +6,7 @@ import functools
 import math
 import os
 import posixpath
+import re
 import secrets
 import shlex
 import site
@@ -35,7 +36,7 @@ from .._protocol import (
     encode,
 )
 from .._replies import _logs
-from .._state import _carried, _class_hooks, _inherited, _subclasses, _variables
+from .._state import _carried, _inherited, _subclasses, _variables
 from .._state._references import ANY_MODULE, ARGUMENTS, SCRIPT_GLOBALS, SUBCLASSES
 from .._state._settings import without_arguments
 from .._state._spawn import Script
@@ -50,6 +51,8 @@ from ._requirements import Requirements
 
 _SETUP = f"cd {FILES} && sh {DIRECTORY}/setup"
 
+#: The globals that Python and IPython set. Those for a notebook's history would cause a miss of the cache in each cell.
+_NOT_THE_USERS = re.compile(r"__.*|_i?\d*|_i{2,3}|_[dio]h")
 _THREAD_VARIABLES = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS", "NUMEXPR_NUM_THREADS", "NUMBA_NUM_THREADS")
 
 # Debian's Python has no pip of its own.
@@ -121,7 +124,6 @@ class Environment:
         #: If calls use `__subclasses__`: the classes of the user's modules that they reach, and the subclasses that were last sent.
         self._bases: list[type] | None = None
         self._subclasses: list[type] = []
-        self._known_classes: list[int] = []
         self._workdir = None if workdir is None else Path(workdir).resolve()
         self._modules = OwnModules(Path(here) if here else self._workdir, initializer is not None, sends_settings=not script)
         self.packer = Packer(self._modules, is_stable=is_cached, by_name=bool(script))
@@ -191,8 +193,8 @@ class Environment:
         if not self._script:
             self._start = self._start._replace(warning_filters=_inherited.warning_filters(), numpy_errors=_inherited.numpy_errors())
             self._start = self._start._replace(decimal_contexts=_inherited.decimal_contexts())
-            hooked = [kind for kind in _subclasses.of_script() if _class_hooks.owners((type(kind), "", kind.__bases__))]
-            self._known_classes = list(map(self.packer.token, hooked))
+        if not self._script and not self._start.is_durable:
+            self._start = self._start._replace(known_classes=list(map(self.packer.token, _subclasses.with_hooks())))
         self._initializer = self._pickled_initializer = None
         self._has_begun = True
 
@@ -228,7 +230,7 @@ class Environment:
         if SUBCLASSES in others and not self._script:
             self._bases = _subclasses.of_modules(own)
         is_by_name = SCRIPT_GLOBALS in others and not self._script
-        names = sorted(name for name in vars(sys.modules["__main__"]).copy() if is_by_name and not name.startswith("__"))
+        names = sorted(name for name in vars(sys.modules["__main__"]).copy() if is_by_name and not _NOT_THE_USERS.fullmatch(name))
         reach = Reach(sorted(modules), _variables.withheld(variables, self._given | self._start.variables.keys()), names)
         self.reach = reach if any(reach) else None
 
@@ -300,7 +302,7 @@ class Environment:
         reach = self.reach or Reach()
         # Calls that an executor gets later may reach further modules.
         changes = [each for each, _ in code.changes if not start.is_durable or each.module.partition(".")[0] in reach.modules]
-        start = start._replace(libraries=sorted(map(str, libraries)), changes=changes, reach=reach, known_classes=self._known_classes)
+        start = start._replace(libraries=sorted(map(str, libraries)), changes=changes, reach=reach)
         if self._script:
             start = start._replace(script=self._add_script(self._script, tree))
         tree[START] = Content(encode(start))

@@ -16,7 +16,7 @@ import operator
 import pickle
 import random
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from types import FunctionType, ModuleType, SimpleNamespace
 from typing import Any
@@ -41,7 +41,7 @@ notes: list[str] = []
 #: The attributes that `Setting`s have set in this worker: by full name, the object that has each, and the attribute's name.
 settings: dict[str, tuple[object, str]] = {}
 #: The `Start.known_classes`.
-known_classes: set[int] = set()
+known_classes: Sequence[int] | None = None
 #: What the script's functions find in place of built-in functions.
 _overrides: dict[str, object] = {}
 
@@ -287,7 +287,7 @@ def make_class(token: int, make: Callable[..., type], args: tuple[object, ...]) 
             tracker = hashlib.sha256(b"%d" % token + _state.installing).hexdigest()
             args = (*args[:4], *(tracker if arg == UNTRACKED else arg for arg in args[4:]))
         has_hooks = any(each in tokens or shared.is_users(each.__module__) for each in _class_hooks.owners(args))
-        with _undoing_hooks(token in known_classes) if has_hooks else contextlib.nullcontext():
+        with _undoing_hooks(known_classes is None or token in known_classes) if has_hooks else contextlib.nullcontext():
             kind = _class_hooks.rebuild(make, args)
         classes[token] = _state.classes[id(kind)] = kind
         tokens[kind] = token
@@ -394,7 +394,8 @@ def _settle(arrived: dict[_Key, _Variable], changed: dict[_Key, object], binding
             variable.set(changed.get(key, variable.received))
         else:
             variable.received, variable.fingerprint, variable.installation = variable.value, inspected[key][0], _state.installations
-            variable.note_entries()
+            if key not in same:
+                variable.note_entries()
             for entry, part in (added or {}).items():
                 holder = holder_of(variable.value)
                 holder.pop(entry, None) if part is _MISSING else operator.setitem(holder, entry, part)

@@ -44,7 +44,7 @@ def is_installed(file: str) -> bool:
     return any(folder in f"{file}/" for folder in ("/site-packages/", "/dist-packages/", f"/{SITE}/")) or f"{file}/".startswith(_STDLIB)
 
 
-def _is_users(module: str) -> bool:
+def is_users(module: str) -> bool:
     file = _dictionary(sys.modules.get(module)).get("__file__")
     return module == "__main__" or isinstance(file, str) and not is_installed(file) and not module.startswith("coterie.")
 
@@ -75,7 +75,7 @@ def _attributes(value: Any) -> dict[str, Any]:
     kind = type(value)
     if issubclass(kind, _OPAQUE):
         return {}
-    found, is_own = _dictionary(value), _is_users(str(kind.__module__))
+    found, is_own = _dictionary(value), is_users(str(kind.__module__))
     for name, member in (item for base in kind.__mro__[:-1] for item in vars(base).items()) if is_own else ():
         if type(member) is functools.cached_property:
             found.pop(name, None)

@@ -41,6 +41,7 @@ class Outline(NamedTuple):
     assignments: dict[str, set[str]]
     #: The attributes that one function both tests and sets, such as `is_loaded`.
     flags: set[str]
+    words: set[str]
 
     def users_of(self, names: set[str]) -> set[str]:
         """These names, and the functions and classes that use one, also indirectly."""
@@ -52,7 +53,7 @@ class Outline(NamedTuple):
 @functools.lru_cache(maxsize=4096)
 def outline(source: bytes) -> Outline:
     tree = parse(source)
-    found = Outline(_words(*_run_by_import(tree.body)), {}, {}, set())
+    found = Outline(_words(*_run_by_import(tree.body)), {}, {}, set(), _words(tree))
     for node in tree.body:
         if isinstance(node, (ast.ClassDef, *_FUNCTIONS)):
             found.definitions[node.name] = _words(node)
@@ -69,6 +70,8 @@ def readers_of(owner: str, name: str, sources: Mapping[str, bytes]) -> dict[str,
     """The other modules whose import uses a global of `owner`, each with the globals that it computes from that."""
     ways, found = outline(sources[owner]).users_of({name}), {}
     for module, source in sources.items():
-        if module != owner and not (names := outline(source).users_of(ways)).isdisjoint(outline(source).at_import):
+        if module == owner or ways.isdisjoint(outline(source).words):
+            continue
+        if not (names := outline(source).users_of(ways)).isdisjoint(outline(source).at_import):
             found[module] = [target for target, used in outline(source).assignments.items() if not used.isdisjoint(names)]
     return found

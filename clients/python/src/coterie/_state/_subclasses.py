@@ -1,4 +1,4 @@
-"""In the client: finds the classes that `__subclasses__()` would list in a forked process."""
+"""In the client: finds the classes that a forked process would know of, although no call refers to them."""
 
 from __future__ import annotations
 
@@ -6,12 +6,15 @@ import sys
 from collections.abc import Container
 
 from .._pickling import classes
+from . import _class_hooks
+from ._marks import is_users
 
 
-def of_script() -> list[type]:
-    return [
-        kind for kind in vars(sys.modules["__main__"]).copy().values() if issubclass(type(kind), type) and kind.__module__ == "__main__"
-    ]
+def with_hooks() -> list[type]:
+    """The script's classes whose definition runs the user's code."""
+    kinds = (kind for kind in vars(sys.modules["__main__"]).copy().values() if issubclass(type(kind), type))
+    owners = ((kind, _class_hooks.owners((type(kind), "", kind.__bases__))) for kind in kinds if kind.__module__ == "__main__")
+    return [kind for kind, found in owners if any(is_users(str(each.__module__)) for each in found)]
 
 
 def of_modules(modules: Container[str]) -> list[type]:

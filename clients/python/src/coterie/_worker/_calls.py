@@ -163,7 +163,7 @@ class CallRunner:
         root = os.getcwd()
         settings, initializer = os.path.abspath(SETTINGS), os.path.abspath(INITIALIZER)
         self._arrivals = Arrivals(start.changes)
-        _definitions.known_classes.update(start.known_classes)
+        _definitions.known_classes = start.known_classes
         _guards.install(start.reach)
         try:
             if start.here:
