@@ -53,7 +53,7 @@ COMMANDS = {
         "locks": ("checks.locks", "a lock never has two holders"),
         "differential": ("checks/differential.sh", "generated jobs give the output of a serial run, through every client"),
         "corpus": ("checks/corpus.sh", "ordinary jobs give the results that they gave in the previous release"),
-        "python": ("checks.python_pools", "CPython's tests of pools, published programs and a conda environment, on the Python client"),
+        "python": ("checks.python_pools", "CPython's tests of pools, published programs, conda, and the oldest and newest Python, on the Python client"),
         "engine": ("engine_gates", "the limits on a job's bytes and pods, on large hosts and slow links"),
         "standing": ("checks.standing", "a standing service keeps answering during faults"),
         "problems": ("checks.problems", "twelve planted problems are listed with their causes, and a healthy application is not"),

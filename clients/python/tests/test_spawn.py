@@ -53,6 +53,7 @@ _SCRIPT = """
 
 
 @pytest.mark.parametrize("command", ["run-it.py", "-m shop.tool"])
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="the standard executor has no max_tasks_per_child")
 def test_workers_import_the_script(command: str, local: LocalCluster, tmp_path: Path) -> None:
     write(tmp_path, _FILES | {"shop/tool.py" if "-m" in command else command: textwrap.dedent(_SCRIPT)})
     words, variables = [sys.executable, *command.split(), "--fast"], local.environment | {"PYTHONPATH": str(CLIENT / "src")}

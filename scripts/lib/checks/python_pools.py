@@ -3,6 +3,7 @@
   cpython    CPython's tests of multiprocessing.Pool and of executors, on coterie.Pool and coterie.Executor
   examples   published programs print the same with one line added, or fail or warn (Tests/PythonPools/examples.toml)
   conda      a conda environment with Python 3.12 and NumPy works on nodes with another Python and no index; needs micromamba
+  versions   the client's comparisons with a process pool pass with the oldest Python that it supports, and the newest; needs micromamba
 """
 
 import io
@@ -11,6 +12,7 @@ import re
 import subprocess
 import sys
 import tarfile
+import tempfile
 import tomllib
 from pathlib import Path
 from typing import Any
@@ -21,7 +23,10 @@ CASES = REPOSITORY / "Tests/PythonPools"
 CLIENT = REPOSITORY / "clients/python"
 ENVIRONMENT = REPOSITORY / ".build/python-pools"
 PACKAGES = ["deap==1.4.4", "inspyred==1.0.3", "numpy==2.4.6", "platypus-opt==1.4.1"]
-PARTS = ["cpython", "examples", "conda"]
+PARTS = ["cpython", "examples", "conda", "versions"]
+#: micromamba takes the newest release for a name without a version.
+VERSIONS = ["python=3.10", "python"]
+VERSION_TESTS = [f"tests/test_{name}.py" for name in ("language", "process_pool", "shared_objects", "modules", "ordinary", "spawn", "pool")]
 TIMEOUT = 900
 SHOWN_LINES = 4
 #: So many examples may need more than the added line, and so many of the others may warn.
@@ -99,6 +104,26 @@ def check_examples(cluster: Cluster, programs: list[tuple[dict[str, Any], Path]]
     return not silent and len(verdicts) - working <= MOST_FAILING and warning <= MOST_WARNING
 
 
+def create_environment(prefix: Path, *packages: str) -> Path:
+    """Returns its interpreter."""
+    command = ["micromamba", "create", "--yes", "--quiet", "--prefix", str(prefix), "--channel", "conda-forge", *packages]
+    subprocess.run(command, check=True, timeout=TIMEOUT)
+    return prefix / "bin/python"
+
+
+def check_version(requirement: str, binaries: Path) -> bool:
+    """The tests start clusters of their own. Pods see /opt, so workers use the same interpreter without an upload for each test."""
+    with tempfile.TemporaryDirectory(prefix="coterie-", dir="/opt") as folder:
+        os.chmod(folder, 0o755)
+        python = create_environment(Path(folder, "python"), requirement, "pip")
+        libraries = [*(CLIENT / "pinned.txt").read_text().split(), "ipython", "joblib", "pytest"]
+        subprocess.run([python, "-m", "pip", "install", "--quiet", "--root-user-action=ignore", *libraries], check=True, timeout=TIMEOUT)
+        subprocess.run([python, "--version"], check=True, timeout=TIMEOUT)
+        variables = os.environ | {"COTERIE_BINARIES": str(binaries.resolve())}
+        command = [str(python), "-m", "pytest", "-p", "no:cacheprovider", "--quiet", "--tb=short", *VERSION_TESTS]
+        return subprocess.run(command, cwd=CLIENT, env=variables, timeout=TIMEOUT).returncode == 0
+
+
 def main() -> int:
     parser = new_parser(__doc__)
     parser.add_argument("parts", nargs="*", metavar="PART", help="default: all")
@@ -114,14 +139,17 @@ def main() -> int:
     tools = [str(REPOSITORY / "scripts/lib/install-tools"), str(ENVIRONMENT), *(CLIENT / "pinned.txt").read_text().split(), *PACKAGES]
     subprocess.run(tools, env=os.environ | {"PATH": f"/usr/bin:{os.environ['PATH']}"}, check=True, timeout=TIMEOUT)
     failed = []
+    if "versions" in parts:  # It comes first, because this process has no network once it has started a cluster.
+        parts = [part for part in parts if part != "versions"]
+        failed += [requirement for requirement in VERSIONS if not check_version(requirement, Path(options.binaries))]
+        print(f"versions: {'FAILED with ' + ', '.join(failed) if failed else 'passed'}", flush=True)
     # Pods have a /var/tmp of their own, so they see none of these files.
     with workspace() as folder:
         examples = tomllib.loads((CASES / "examples.toml").read_text())["example"] if "examples" in parts else []
         chosen = [example for example in examples if options.only in example["path"]]
         programs = [(example, download(example, options.source, folder / str(number))) for number, example in enumerate(chosen)]
         if "conda" in parts:
-            create = ["micromamba", "create", "--yes", "--quiet", "--prefix", str(folder / "conda"), "--channel", "conda-forge"]
-            subprocess.run([*create, "python=3.12", "numpy", "cloudpickle", "pathspec"], check=True, timeout=TIMEOUT)
+            create_environment(folder / "conda", "python=3.12", "numpy", "cloudpickle", "pathspec")
         with Cluster(options.binaries, http=True) as cluster:
             for part in parts:
                 if part == "examples":
