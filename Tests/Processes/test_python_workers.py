@@ -93,11 +93,11 @@ def run_pod(client, pod):
 
 
 def import_python_image(cluster):
-    """An image with Python, and none of the other libraries of the host."""
+    """An image with Python and a shell, and none of the other libraries of the host."""
     standard = Path(subprocess.check_output([PYTHON, "-c", "import os; print(os.path.dirname(os.__file__))"], text=True).strip())
     modules = [str(path) for path in standard.rglob("*") if path.suffix in (".py", ".so") and path.is_file() and "config" not in path.parent.name]
     linked = subprocess.check_output(["ldd", PYTHON, *(path for path in modules if path.endswith(".so"))], text=True, timeout=TIMEOUT)
-    files = sorted({PYTHON, *modules, *re.findall(r"(/\S+) \(0x", linked)})
+    files = sorted({PYTHON, "/bin/sh", *modules, *re.findall(r"(/\S+) \(0x", linked)})
     image_archive.write(str(cluster.directory / "python.tar"), "localhost/python:1", [(path, path[1:], 0o755) for path in files], {"User": "1000"})
     cluster.client().run("image", "import", "python.tar")
     return "localhost/python:1"

@@ -2,10 +2,11 @@
 
 The pods of the previous release run throughout, and so do a queue worker and a scatter job of its client.
 Before the first restart and after each one: no container has restarted, every server pod reaches all others through Services, and scatter
-jobs of both clients give the exact output, as does the old Python client through each node. The feature level must rise after the last
+jobs of both clients give the exact output, as do both Python clients through each node. The feature level must rise after the last
 node and not before. Run it after changing a wire or stored format.
 """
 
+import itertools
 import signal
 import subprocess
 from pathlib import Path
@@ -23,7 +24,7 @@ def build_working_tree() -> Path:
 
 
 def roll(cluster: Cluster, servers: load.Servers, containers: set[str], old: Client, new: Client) -> None:
-    python_client = releases.export() / "clients/python/src"
+    python_clients = [tree / "clients/python/src" for tree in (releases.export(), REPOSITORY)]
     with load.streaming(old, "stream") as stream:
         def check(stage: int) -> None:
             level = cluster.await_level()
@@ -32,7 +33,7 @@ def roll(cluster: Cluster, servers: load.Servers, containers: set[str], old: Cli
             load.check_scatter(old, new, f"old-client-{stage}")
             servers.check(new)
             load.check_scatter(new, old, f"new-client-{stage}")
-            for node in cluster.nodes:
+            for node, python_client in itertools.product(cluster.nodes, python_clients):
                 load.check_python(old, python_client, f"http://127.0.0.1:{node.http_port}")
             if lost := containers - (running := load.running_containers(old)):
                 raise Failure(f"no longer running: {sorted(lost)}; new: {sorted(running - containers)}")

@@ -34,10 +34,13 @@ import sys, coterie
 with coterie.connect(sys.argv[1], token=open("cluster.key").read().strip()) as cluster:
     with coterie.Executor(2, cluster=cluster) as pool:
         print(*pool.map(lambda number: number * number, range(5)))
+        print(*pool.map(bytes.count, [b"abb" * 2_000_000] * 3, b"abc"))
+    print(*cluster.map(abs, [-1, -2]).values())
     print(cluster.submit("tr a-z A-Z", input="a\\nb\\n", lines=1).result(), end="")
-    cluster.queue("python").put("job")
-    with cluster.queue("python").reserve() as job:
-        print(job.body.decode())
+    cluster.queue("python").put_many(["first", "second"])
+    for job in cluster.queue("python").jobs(timeout=1):
+        with job:
+            print(job.text)
 """
 
 
@@ -132,14 +135,15 @@ def check_scatter(client: Client, other: Client, label: str) -> None:
 
 
 def check_python(client: Client, package: Path, url: str) -> None:
-    """An executor, a job and a queue, with the Python client in `package`."""
+    """An executor with a large value, a map, a job and a queue, with the Python client in `package`."""
     done = subprocess.run(
         [PYTHON, "-c", PYTHON_USER, url], env={"PYTHONPATH": str(package)}, cwd=client.directory,
         capture_output=True, text=True, timeout=TIMEOUT, check=False,
     )
     if done.returncode != 0:
         raise Failure(f"the Python client failed through {url}: {done.stderr}")
-    expect_lines(f"the Python client through {url}", done.stdout.splitlines(), ["0 1 4 9 16", "A", "B", "job"])
+    wanted = ["0 1 4 9 16", "2000000 4000000 0", "1 2", "A", "B", "first", "second"]
+    expect_lines(f"the Python client through {url}", done.stdout.splitlines(), wanted)
 
 
 def check_old_job(old: Client) -> None:

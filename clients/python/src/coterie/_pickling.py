@@ -88,8 +88,8 @@ def _make_code(constructor: Callable[..., CodeType], args: tuple[object, ...], f
     return constructor(*args).replace(co_filename=filename)
 
 
-def reduce_code(code: CodeType, filename: str | None = None) -> tuple[object, ...]:
-    code, filename = code.replace(co_filename=""), filename or code.co_filename
+def reduce_code(code: CodeType) -> tuple[object, ...]:
+    code, filename = code.replace(co_filename=""), code.co_filename
     return _make_code, (*cloudpickle.Pickler.dispatch_table[CodeType](code), filename)
 
 
