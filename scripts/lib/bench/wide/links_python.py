@@ -74,6 +74,8 @@ def cases(desk: Desk) -> Iterator[Case]:
             for command in commands:
                 desk.cleanup.enter_context(desk.running(shlex.join(command)))
         start = f"import distributed; client = distributed.Client({scheduler!r}, timeout=120); atexit.register(client.close)\n"
+        # Dask's memory manager removes the copies that a broadcast makes, which then never ends.
+        start += "client.amm.stop()\n"
         notebooks.append(Notebook(desk, desk.theirs, COMMON + start + f"client.wait_for_workers({HOSTS}); client.run(where, 0)"))
         # Dask is told which data the calls share, which is its best case.
         peers.append(Peer("Dask", notebooks[1].action("out = search(backend='dask', scatter=[X, y])"), most=1))
