@@ -137,6 +137,9 @@ def _settings(code: Code, tree: Tree) -> Iterator[_Part]:
     start: Start = pickle.loads(files[START])
     yield from ((f"the variable {name}", value) for name, value in start.variables.items())
     yield from ((f"the package {info.partition('-')[0]}", info) for infos in start.manifest.infos.values() for info in infos)
+    yield from ((f"the global {change.name}", hashlib.sha256(pickle.dumps(change.value)).digest()) for change in start.changes)
+    yield "the decimal context", start.decimal_contexts
+    yield "the names of the script's globals", start.reach.script_globals
     yield "the log levels", (start.log_levels, start.loggers)
     yield "the warning filters", start.warning_filters
     yield "the client's directory", (start.folders, start.project)
