@@ -131,7 +131,8 @@ def test_only_calls_that_list_unshipped_files_fail(local: LocalCluster, tmp_path
 def test_a_call_that_removes_a_file_of_out_fails(cluster: coterie.Cluster, tmp_path: Path) -> None:
     write(tmp_path, {"a": ""})
     with coterie.Executor(1, cluster=cluster, workdir=tmp_path, out=tmp_path) as pool:
-        assert "has removed or renamed" in str(pool.submit(os.remove, "a").exception(TIMEOUT))
+        with pytest.raises(RuntimeError, match="has removed or renamed"):
+            pool.submit(os.remove, "a").result(TIMEOUT)
     assert (tmp_path / "a").exists()
 
 
