@@ -15,19 +15,21 @@ from clusters import CLIENT, TIMEOUT
 REPOSITORY = CLIENT.parents[1]
 #: The parts of the client. Each may import only those before it.
 LAYERS = [
-    *("_errors", "_limit", "_limits", "_protocol", "_arrays", "_attributes", "_annotations", "_lazy_imports"),
+    *("_errors", "_limit", "_limits", "_protocol", "_arrays", "_refusals", "_attributes", "_annotations", "_lazy_imports"),
     *("_pickling", "_results", "_job_logs"),
     *("_files", "_state", "_replies", "_worker", "_connection", "_jobs", "_shipping", "_pools"),
     *("_reservations", "_queues", "_locks", "_cluster", "_executor", "_pool", "_spare", "_joblib_growth", "joblib", "__init__"),
 ]
 #: What the results of durable maps, and pickles of public objects, refer to. Every release must find these names.
 PICKLED = {
+    "_annotations": "_make_alias _make_reference",
     "_attributes": "marker",
     "_cluster": "Cluster connect",
     "_errors": "JobWarning VersionWarning",
     "_executor": "Executor",
     "_job_logs": "LogChunk RunningShard",
     "_jobs": "Job",
+    "_lazy_imports": "_bound_by",
     "_locks": "Lock",
     "_pickling": "_make_cached _make_code _make_dispatcher class_of find_class",
     "_pool": "Pool",

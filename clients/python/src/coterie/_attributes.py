@@ -17,7 +17,7 @@ from typing import Any
 
 import cloudpickle
 
-from ._state import _refusals
+from . import _refusals
 
 #: A module and the name of its attribute.
 Place = tuple[str, str]

@@ -15,7 +15,7 @@ from importlib.machinery import PathFinder
 from types import FunctionType
 from typing import Any, TypeVar
 
-from .. import _arrays
+from .. import _arrays, _refusals
 from .._pickling import PLAIN_START, SHARE_NOTHING, DurablePickler, ResultPickler, dump_parts, dumps, load_parts
 from .._protocol import (
     INITIALIZER,
@@ -33,7 +33,7 @@ from .._protocol import (
     encode,
     encode_outcome,
 )
-from .._state import _definitions, _inherited, _refusals, _spawn
+from .._state import _definitions, _inherited, _spawn
 from . import _guards, _main_module, _programs
 from ._arrivals import Arrivals
 from ._correction import CORRECTION, Correction

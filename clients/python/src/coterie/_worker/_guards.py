@@ -11,9 +11,9 @@ from collections.abc import Iterator
 from typing import Any
 
 from .._protocol import Reach
+from .._refusals import refusal
 from .._state import _definitions
 from .._state._marks import is_installed
-from .._state._refusals import refusal
 
 #: The variables that are withheld, and those of them that no call has deleted.
 _guarded: set[str] = set()
