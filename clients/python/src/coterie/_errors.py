@@ -65,6 +65,10 @@ class JobFailed(CoterieError):
         super().__init__("failed", "\n".join(filter(None, lines)))
         self.args, self.status = (status, outputs) if outputs else (status,), status
 
+    def __repr__(self) -> str:
+        """The `args` hold the whole document, which unpickling needs."""
+        return f"{type(self).__name__}({self.message.splitlines()[0]!r})"
+
 
 class LeaseLost(CoterieError):
     """A lock or a reservation ended before its holder was done, so somebody else may have it."""
