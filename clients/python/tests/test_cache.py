@@ -1,5 +1,6 @@
 """`Cluster.map` with the result cache."""
 
+import pickle
 import re
 import subprocess
 import sys
@@ -9,6 +10,7 @@ import pytest
 from clusters import CLIENT, TIMEOUT, LocalCluster, write
 from test_packages import install
 
+from coterie import JobFailed
 from coterie._shipping._cache_files import _read_module
 
 MODEL = """
@@ -191,3 +193,93 @@ def test_which_modules_can_read_their_text() -> None:
     assert not any(map(reads, ["Path(__file__).resolve().parent / 'a'", "os.path.dirname(os.path.abspath(__file__))", "lineno = 1"]))
     assert all(map(reads, ["open(__file__)", "Path(__file__).parent.glob('*.py')", "from traceback import format_exc", "def ("]))
     assert reads("import inspect; inspect.stack()[0][2]") and not reads("import numpy; numpy.stack([])")
+
+
+ITEMS = """
+import coterie, dataclasses, logging, uuid
+import numpy as np
+from coterie._pools import _durable
+logging.disable()  # A miss is explained.
+cluster, SALT = coterie.connect(), uuid.uuid4().hex
+A, B, C = (np.full(50_000, float(number)) for number in (1, 2, 3))
+
+@dataclasses.dataclass
+class P:
+    a: int
+    def __call__(self): return self.a
+
+@dataclasses.dataclass
+class Q(P): pass
+
+def one(): return 1
+def two(): return 2
+def three(): return 3
+
+def value(item, number):
+    return SALT and (item() if callable(item) else int(item[-1])) * number
+
+def run(*pairs):
+    job = cluster.map(value, *zip(*pairs), cache=True, max_workers=1)
+    print(job.values(), job.status()["reused"])
+"""
+
+
+def test_added_items_keep_the_results_of_the_others(local: LocalCluster, tmp_path: Path) -> None:
+    script = """
+run((P(1), 1))
+run((P(1), 1), (P(2), 1), (A, 1))
+run((Q(4), 1), (Q(5), 1), (B, 1), (B, 2), (A, 2), (A, 1), (P(2), 1), (P(1), 1), (one, 1), (one, 2), (two, 1))
+run((three, 1), (three, 2), (two, 1), (two, 2), (one, 1), (A, 1), (6 .__int__, 1))
+"""
+    # The first array would add NumPy to the shipped packages.
+    found = local.script(tmp_path, ITEMS.replace("SALT and", "SALT and np and") + script).splitlines()
+    assert found == ["[1] 0", "[1, 2, 1] 1", "[4, 5, 2, 4, 2, 1, 2, 1, 1, 2, 2] 3", "[3, 6, 2, 4, 1, 1, 6] 3"]
+
+
+def test_a_changed_array_function_or_class_in_an_item_runs_again(local: LocalCluster, tmp_path: Path) -> None:
+    script = """
+def run_all(): run(*((item, number) for item in (A, one, P(1), B) for number in (1, 2)))
+run_all()
+A[-1] = 5
+run_all()
+def one(): return 6
+run_all()
+P.__call__ = lambda self: self.a + 6
+run_all()
+"""
+    assert local.script(tmp_path, ITEMS + script).splitlines() == [
+        "[1, 2, 1, 2, 1, 2, 2, 4] 0",
+        "[5, 10, 1, 2, 1, 2, 2, 4] 6",
+        "[5, 10, 6, 12, 1, 2, 2, 4] 6",
+        "[5, 10, 6, 12, 7, 14, 2, 4] 6",
+    ]
+
+
+def test_appended_items_keep_results_whose_values_travel_in_their_shards(local: LocalCluster, tmp_path: Path) -> None:
+    script = """
+_durable._PACKED_BYTES = A.nbytes
+run((A, 1), (B, 1))
+run((A, 1), (B, 1), (B, 2), (C, 1), (A, 2))
+"""
+    assert local.script(tmp_path, ITEMS + script).splitlines() == ["[1, 2] 0", "[1, 2, 4, 3, 2] 2"]
+
+
+def test_a_miss_names_a_package_that_is_newly_shipped(local: LocalCluster, tmp_path: Path) -> None:
+    script = """
+sys.path.append("site-packages")
+import coterie
+def shipping(n): return n
+job = coterie.connect().map(shipping, [1], cache=True, packages={})
+print(job.values(), job.id)
+"""
+    install(tmp_path, "shop", {"shop.py": "RATE = 0"})
+    _run(local, tmp_path, script.format([]), "")
+    said = _run(local, tmp_path, script.format(["shop"]), "")[2]
+    assert "the shipped package shop" in said and ".coterie" not in said
+
+
+def test_a_failed_job_has_a_short_repr_and_can_be_pickled() -> None:
+    status = {"id": "sweep-1", "state": "failed", "failures": [{"shard": 0, "node": "a", "error": "exit 1"}], "leaf": "x" * 1000}
+    error = pickle.loads(pickle.dumps(JobFailed(status, {0: "printed"})))
+    assert repr(error) == "JobFailed('job sweep-1 failed')"
+    assert error.status == status and "printed" in str(error)

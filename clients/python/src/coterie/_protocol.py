@@ -26,6 +26,9 @@ SITE = f"{DIRECTORY}/site"
 PREFIX = f"{DIRECTORY}/prefix"
 INTERPRETER = f"{PREFIX}/start-python"
 VALUES = f"{DIRECTORY}/values"
+#: In a cached map: the values of the items in one file, and a pickle of the offset and size of each, by its digest.
+ITEM_VALUES = f"{VALUES}/items"
+ITEM_INDEX = f"{VALUES}/index"
 #: A shell expression for the folder of the shipped files. With `here`, that is not the working directory.
 FILES = '"${COTERIE_FILES:-.}"'
 LEAF = f"exec sh {FILES}/{DIRECTORY}/worker"

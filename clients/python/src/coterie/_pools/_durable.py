@@ -3,27 +3,28 @@
 from __future__ import annotations
 
 import os
+import pickle
 import tempfile
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from .._connection._transport import Transport
-from .._files._archive import Tree
+from .._files._archive import Content, Tree
 from .._files._uploads import Uploads
 from .._jobs._job import Job, duration
 from .._jobs._map_results import MAP_LEAF
 from .._jobs._progress import load_tqdm
 from .._jobs._titles import function_name, job_id, titled
 from .._limits import SHARDS
-from .._protocol import FRAME, STREAM_BYTES, VALUES, Batch, encode
+from .._protocol import FRAME, ITEM_INDEX, ITEM_VALUES, STREAM_BYTES, VALUES, Batch, encode
 from .._shipping import _correcting, _python_check
 from .._shipping._cache_files import RECORD, cache_files
 from .._shipping._environment import Environment
 from .._shipping._layers import opening_with
 from .._shipping._options import WorkerOptions
 from .._shipping._packing import PackedFunction
-from .._state._values import Part, Value, total_size
+from .._state._values import Part, Store, Value, total_size, values_in
 from ._batching import MAX_BYTES
 from ._map_job import MapJob
 
@@ -31,6 +32,10 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 _Call = tuple[tuple[Part, Part, Part], tuple[Value, ...]]
+#: Every node gets the job's files, so they hold only this much of the values that no earlier call of a cached map has used.
+_PACKED_BYTES = 64 << 20
+#: Arrays are mapped from the file, and vector instructions want them aligned.
+_ALIGNMENT = 64
 _TOO_MANY = f"a job has at most {SHARDS.maximum:,} calls: let each call take several items"
 
 
@@ -66,7 +71,9 @@ class Maps:
         environment = Environment(options, returns_files=return_files, is_durable=True, is_cached=cache)
         environment.begin()
         function, title = PackedFunction(environment.packer, fn), function_name(fn)
-        calls = list(_pickled(function, environment, zip(*iterables, strict=False)))
+        # As `Value`s, the callable and its definitions are stored once with the job's files, and not in each shard.
+        callable_, common = map(environment.packer.store.whole, (function.function, function.definitions))
+        calls = list(_pickled(function, callable_, common, environment.packer.store, zip(*iterables, strict=False)))
         code = environment.cached_snapshot() if cache else environment.snapshot(is_idle=False)
         if environment.packages.is_automatic:
             environment.packages.ship(None, is_generous=True)  # No client will be there to ship more later.
@@ -76,7 +83,13 @@ class Maps:
             and _python_check.is_missing(self._transport, environment.fields)
         ):
             environment.packages.ship_interpreter()
-        shipped = {value for call in calls for value in call[1] if value.is_shared or _size(call) > STREAM_BYTES}
+        if cache:
+            # The cache compares the names of all files, so only the function's values, which every call uses, have their own.
+            shipped = set(values_in(callable_, common))
+            attached, packed = _placed_for_cache(calls, shipped)
+        else:
+            shipped = {value for call in calls for value in call[1] if value.is_shared or _size(call) > STREAM_BYTES}
+            attached, packed = [[value for value in values if value not in shipped] for _, values in calls], None
         fields = environment.fields | {"name": job_id(title) if name is None else name, "keep": duration(keep)}
         fields["leaf"] = titled(MAP_LEAF, title)
         fields |= {"streamLeaf": True, "frames": True, "unordered": True}
@@ -87,14 +100,14 @@ class Maps:
         uploads.add(tree.values())
         tree[RECORD] = _correcting.record(environment, options, code, selection)
         if cache:
-            tree |= cache_files(fn, function.globals, environment.packer, code, tree)
+            tree |= cache_files(fn, function.globals, environment.packer, code, selection, tree)
         with (
             tempfile.TemporaryDirectory() as directory,
-            opening_with(self._transport, fields, tree | _as_files(shipped, directory), environment.layers(selection, tree)) as job,
+            opening_with(self._transport, fields, tree | _as_files(shipped, packed, directory), environment.layers(selection, tree)) as job,
         ):
             uploads.save(job.document)
             first = 0
-            for frames in _requests(calls, shipped, options.get("call_timeout")):
+            for frames in _requests(calls, attached, options.get("call_timeout")):
                 job._transport.call("POST", f"{job._path}/shards", b"".join(frames), query={"first": first})
                 first += len(frames)
             job._transport.call("POST", f"{job._path}/shards", query={"first": first, "end": 1})
@@ -103,11 +116,8 @@ class Maps:
         return submitted
 
 
-def _pickled(function: PackedFunction, environment: Environment, items: Iterable[tuple[object, ...]]) -> Iterator[_Call]:
-    store = environment.packer.store
-    # As `Value`s, the callable and its definitions are stored once with the job's files, and not in each shard.
-    callable_, common = store.whole(function.function), store.whole(function.definitions)
-    store.use(callable_, common)  # Marks them as shared even for one item, so the job's files never depend on the count.
+def _pickled(function: PackedFunction, callable_: Part, common: Part, store: Store, items: Iterable[tuple[object, ...]]) -> Iterator[_Call]:
+    store.use(callable_, common)  # Marks them as shared even for one item.
     for index, args in enumerate(items):
         if index == SHARDS.maximum:
             raise ValueError(_TOO_MANY)
@@ -118,13 +128,40 @@ def _pickled(function: PackedFunction, environment: Environment, items: Iterable
         yield parts, store.use(*parts)
 
 
-def _as_files(values: Iterable[Value], directory: str) -> Tree:
+def _placed_for_cache(calls: list[_Call], shipped: set[Value]) -> tuple[list[list[Value]], list[Value]]:
+    """The values that travel in each call's shard, and those for `ITEM_VALUES`.
+
+    A shard's bytes are its cache key, so later calls must not decide what it holds. It names its other values by their digests.
+    """
+    attached: list[list[Value]] = []
+    packed: dict[Value, None] = {}
+    seen, room = set(shipped), _PACKED_BYTES
+    for parts, values in calls:
+        new = [value for value in values if value not in seen]
+        seen.update(new)
+        if fits := (size := total_size(new)) <= room:
+            room -= size
+        attached.append(own := [] if fits or len(parts[2]) + size > STREAM_BYTES else new)
+        packed.update((value, None) for value in values if value not in shipped and value not in own)
+    return attached, list(packed)
+
+
+def _as_files(values: Iterable[Value], packed: Iterable[Value] | None, directory: str) -> Tree:
     """Writes the values into files for the job's archive, because together they may not fit into memory."""
     tree: Tree = {}
     for value in values:
         tree[f"{VALUES}/{value.digest}"] = path = Path(directory, value.digest)
         path.write_bytes(value.read())
         os.utime(path, (0, 0))
+    if packed is not None:
+        places: dict[str, tuple[int, int]] = {}
+        tree[ITEM_VALUES] = path = Path(directory, "items")
+        with path.open("wb") as file:
+            for value in packed:
+                places[value.digest] = file.tell(), value.size
+                file.writelines((value.read(), bytes(-value.size % _ALIGNMENT)))
+        os.utime(path, (0, 0))
+        tree[ITEM_INDEX] = Content(pickle.dumps(places))
     return tree
 
 
@@ -132,12 +169,11 @@ def _size(call: _Call) -> int:
     return len(call[0][2]) + total_size(value for value in call[1] if not value.is_shared)
 
 
-def _requests(calls: list[_Call], shipped: set[Value], call_timeout: float | None) -> Iterator[list[bytes]]:
+def _requests(calls: list[_Call], attached: list[list[Value]], call_timeout: float | None) -> Iterator[list[bytes]]:
     frames: list[bytes] = []
     size = 0
-    for parts, values in calls:
-        attached = {value.digest: value.read() for value in values if value not in shipped}
-        data = encode(Batch([parts], 0, call_timeout, STREAM_BYTES, attached))
+    for (parts, _), values in zip(calls, attached, strict=True):
+        data = encode(Batch([parts], 0, call_timeout, STREAM_BYTES, {value.digest: value.read() for value in values}))
         if frames and size + len(data) > MAX_BYTES:
             yield frames
             frames, size = [], 0

@@ -19,9 +19,10 @@ from typing import NamedTuple
 from .._files._archive import Content, Tree
 from .._jobs._titles import function_name
 from .._pickling import CACHED, is_importable
-from .._protocol import DIRECTORY, INITIALIZER, LIBRARY, START, Start
+from .._protocol import DIRECTORY, INITIALIZER, ITEM_INDEX, ITEM_VALUES, LIBRARY, START, Start
 from .._state._positions import POSITIONS, is_source_path
 from ._modules import Code
+from ._packages import Selection
 from ._packing import Packer
 
 DIGESTS = f"{DIRECTORY}/digests"
@@ -49,12 +50,13 @@ class _Module(NamedTuple):
     has_source_path: bool
 
 
-def cache_files(function: object, used: Mapping[str, object], packer: Packer, code: Code, tree: Tree) -> Tree:
+def cache_files(function: object, used: Mapping[str, object], packer: Packer, code: Code, selection: Selection, tree: Tree) -> Tree:
     """The further files of a cached job, once all its calls are pickled. `used` are the globals that the function uses."""
     positions = packer.positions.encode()
     sources = {place: content.data for place, (_, content) in code.files.items() if place.endswith(".py")}
     modules = {place: module for place, source in sources.items() if (module := _read_module(source))}
-    digests, parts = {PARTS: "-", RECORD: "-"}, [*_settings(code, tree), *_statements(modules)]
+    digests, parts = {PARTS: "-", RECORD: "-"}, [*_settings(code, tree), *_shipped(selection), *_statements(modules)]
+    digests |= {ITEM_VALUES: "-", ITEM_INDEX: "-"}  # Each shard has the digests of the values that it uses.
     if _reads_positions(packer.positions.names) or any(module.reads_positions for module in modules.values()):
         parts.append(("the line numbers or comments, which the calls can read", (positions, sorted(sources.items()))))
     elif packer.positions.has_source_path or any(module.has_source_path for module in modules.values()):
@@ -138,11 +140,18 @@ def _settings(code: Code, tree: Tree) -> Iterator[_Part]:
     yield from ((f"the variable {name}", value) for name, value in start.variables.items())
     yield from ((f"the package {info.partition('-')[0]}", info) for infos in start.manifest.infos.values() for info in infos)
     yield from ((f"the global {change.name}", hashlib.sha256(pickle.dumps(change.value)).digest()) for change in start.changes)
+    yield "NumPy's error settings", start.numpy_errors
     yield "the decimal context", start.decimal_contexts
     yield "the names of the script's globals", start.reach.script_globals
     yield "the log levels", (start.log_levels, start.loggers)
     yield "the warning filters", start.warning_filters
     yield "the client's directory", (start.folders, start.project)
+
+
+def _shipped(selection: Selection) -> Iterator[_Part]:
+    yield from ((f"the shipped package {each.name}", True) for each in selection.distributions)
+    if selection.interpreter:
+        yield "the shipped Python", True
 
 
 def _definitions(function: object, used: Mapping[str, object], packer: Packer) -> Iterator[_Part]:

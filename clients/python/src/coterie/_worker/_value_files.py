@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import functools
 import mmap
 import os
+import pickle
 import socket
 import weakref
 from collections.abc import Iterable, Iterator, Mapping
 
-from .._protocol import VALUES, Batch, Location, OutOfBand, Received
+from .._protocol import ITEM_INDEX, ITEM_VALUES, VALUES, Batch, Location, OutOfBand, Received
 
 #: The leaf sets this variable to the name of its socket if the job can have packs.
 _SOCKET = os.environ.pop("COTERIE_VALUES", None)
@@ -62,7 +64,7 @@ class ValueFiles:
     """In the process that runs the calls."""
 
     def __init__(self) -> None:
-        self._shipped = os.path.abspath(VALUES)
+        self._shipped, self._item_values, self._item_index = map(os.path.abspath, (VALUES, ITEM_VALUES, ITEM_INDEX))
         self._values: Mapping[str, bytes | Location] = {}
         self._paths: dict[str, str] = {}
         self._mappings: weakref.WeakSet[mmap.mmap] = weakref.WeakSet()
@@ -104,7 +106,15 @@ class ValueFiles:
         try:
             return (path := f"{self._shipped}/{digest}"), 0, os.path.getsize(path)
         except FileNotFoundError:
-            raise ValueMissing from None
+            if digest not in self._item_places:
+                raise ValueMissing from None
+            return self._item_values, *self._item_places[digest]
+
+    @functools.cached_property
+    def _item_places(self) -> dict[str, tuple[int, int]]:
+        with open(_open(self._item_index), "rb") as file:
+            places: dict[str, tuple[int, int]] = pickle.load(file)
+        return places
 
     def _read(self, digest: bytes | str) -> bytes:
         assert isinstance(digest, str)
