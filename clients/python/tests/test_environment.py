@@ -100,7 +100,7 @@ import os, pickle, subprocess, tarfile, rates
 from coterie._files._archive import pack
 from coterie._shipping._environment import Environment
 from coterie._shipping._packing import PackedFunction
-from coterie._protocol import FRAME, LEAF, Batch, decode_outcomes, encode
+from coterie._protocol import FRAME, LEAF, Batch, decode_outcomes, decode_reply, encode
 
 environment = Environment({"here": True, "gpus": 2}, returns_files=False)
 function = PackedFunction(environment.packer, rates.rate)
@@ -110,7 +110,7 @@ open("rates.py", "w").close()
 batch = encode(Batch([(function.definitions, function.function, function.call(((), {}))[0])], 1, None, 1000))
 command, variables = f"{environment.fields['setup']} && cd ../study && {LEAF}", os.environ | {"COTERIE_FILES": os.path.abspath("../files")}
 reply = subprocess.check_output(command, shell=True, input=FRAME.pack(len(batch)) + batch, env=variables)[FRAME.size :]
-print(pickle.loads(decode_outcomes(pickle.loads(reply).outcomes)[0].payload), sorted(os.listdir()))
+print(pickle.loads(decode_outcomes(decode_reply(reply).outcomes)[0].payload), sorted(os.listdir()))
 print(environment.fields["here"] == os.getcwd(), environment.fields["gpus"])
 """
     command, variables = [sys.executable, "-B", "-c", script], {"PYTHONPATH": str(CLIENT / "src"), "PATH": os.defpath}

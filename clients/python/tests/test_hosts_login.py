@@ -27,7 +27,12 @@ def node(tmp_path: Path) -> Iterator[ThreadingHTTPServer]:
         def do_GET(self) -> None:
             status = 401 if (tmp_path / "expired").exists() else 403 if "/foreign/" in self.path else 200
             refusal = {"error": {"code": "notAllowed", "message": "refused"}}
-            body = json.dumps({"members": [], "state": "succeeded", "end": True} if status == 200 else refusal).encode() + b"\n"
+            body = (
+                json.dumps(
+                    {"members": [], "id": self.path.rpartition("/")[2], "state": "succeeded", "end": True} if status == 200 else refusal
+                ).encode()
+                + b"\n"
+            )
             self.send_response(200 if "/logs" in self.path else status)
             self.end_headers()
             self.wfile.write(body)
