@@ -225,6 +225,28 @@ def test_sigterm_ends_an_idle_worker_and_spares_a_handler_that_finishes(queue: c
     assert states(local, queue) == []
 
 
+@pytest.mark.parametrize("count", [0, 2])
+def test_a_loop_ends_after_a_sigterm_that_the_program_handles(
+    queue: coterie.Queue, local: LocalCluster, tmp_path: Path, count: int
+) -> None:
+    """The worker is idle, or finishes its job and takes no other."""
+    script = f"""
+        import signal, coterie
+        signal.signal(signal.SIGTERM, lambda *_: print("noted"))
+        for job in coterie.connect().queue({queue.name!r}).jobs():
+            with job:
+                signal.raise_signal(signal.SIGTERM)
+        print("ended")
+    """
+    queue.put_many(["work"] * count, ttr=3600)
+    with local.start_script(tmp_path, script) as process:
+        if not count:
+            until(lambda: any(tube["name"] == queue.name and tube["waiting"] for tube in local.json("queue", "list")["tubes"]))
+            process.terminate()
+        assert (process.communicate(timeout=TIMEOUT), process.returncode) == (("noted\nended\n", ""), 0)
+    assert states(local, queue) == [("ready", 0)] * (count // 2)
+
+
 def test_sigterm_between_quick_jobs_leaves_none_reserved(queue: coterie.Queue, local: LocalCluster, tmp_path: Path) -> None:
     """Such a worker is nearly always in a request, whose answer brings another job."""
     script = f"""

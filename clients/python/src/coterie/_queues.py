@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -15,6 +15,7 @@ from ._reservations._ahead import JobAhead, give_back_ahead
 from ._reservations._reservation import Reservation, body_of
 
 _DEFAULT_PRIORITY = 1024
+_STOP_SECONDS: float = 1.0
 _STATES: tuple[str, ...] = ("ready", "reserved", "delayed", "buried")
 
 
@@ -79,19 +80,31 @@ class Queue:
         raise TimeoutError(f"the queue {self.name} had no job for {timeout} s")
 
     def jobs(self, timeout: float | None = None) -> Iterator[Reservation]:
-        """Takes one job after another, until none comes for `timeout` seconds."""
+        """Takes one job after another, until none comes for `timeout` seconds, or the program has handled a SIGTERM."""
         ahead: JobAhead[Reservation] = JobAhead(self._transport, self.name)
+        signals: int = _sigterm.Counted.signals
+
+        def is_stopped() -> bool:
+            return _sigterm.Counted.signals != signals
+
         try:
-            while reservation := ahead.take() or self._reserve(timeout, ahead):
+            while not is_stopped() and (reservation := ahead.take() or self._reserve(timeout, ahead, is_stopped)):
+                if is_stopped():
+                    return reservation._give_back()
                 ahead.begin(reservation)
                 yield reservation
         finally:
             ahead.close()
 
-    def _reserve(self, timeout: float | None, ahead: JobAhead[Reservation] | None) -> Reservation | None:
+    def _reserve(
+        self, timeout: float | None, ahead: JobAhead[Reservation] | None, is_stopped: Callable[[], bool] = bool
+    ) -> Reservation | None:
         _sigterm.watch()
         give_back_ahead(self.name)
-        for seconds in waits(timeout):
+        # A request that is broken off could lose a job that it has just got, so a loop that a signal may end asks more often.
+        for seconds in waits(timeout, _STOP_SECONDS) if ahead and _sigterm.is_counted() else waits(timeout):
+            if is_stopped():
+                break
             body: dict[str, int] = {"waitMilliseconds": milliseconds(seconds)}
             with _sigterm.request(waits=seconds > 0):
                 if jobs := self._transport.call("POST", f"{self._path}/reserve", body, once=True, wait=seconds)["jobs"]:

@@ -1,4 +1,4 @@
-"""Gives this process's jobs back before SIGTERM ends it. A program that handles the signal itself is left alone."""
+"""Gives this process's jobs back before SIGTERM ends it. If the program handles the signal itself, only its loops over jobs end."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import signal
 import threading
 import time
 import weakref
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from types import FrameType
 from typing import NoReturn, Protocol
 
@@ -32,11 +32,31 @@ _requests: dict[object, tuple[int, bool]] = {}
 _is_ending: bool = False
 
 
+class Counted:
+    """The program's own handler. It may only set a flag, which a loop that waits for a job would never test."""
+
+    signals: int = 0
+
+    def __init__(self, handler: Callable[[int, FrameType | None], object]) -> None:
+        self._handler: Callable[[int, FrameType | None], object] = handler
+
+    def __call__(self, number: int, frame: FrameType | None) -> None:
+        Counted.signals += 1
+        self._handler(number, frame)
+
+
 def watch() -> None:
     """Python lets only the main thread set a handler, which then covers the jobs of all threads."""
-    if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
-        with contextlib.suppress(ValueError):
+    handler = signal.getsignal(signal.SIGTERM)
+    with contextlib.suppress(ValueError):
+        if handler == signal.SIG_DFL:
             signal.signal(signal.SIGTERM, _handle)
+        elif callable(handler) and handler is not _handle and not is_counted():
+            signal.signal(signal.SIGTERM, Counted(handler))
+
+
+def is_counted() -> bool:
+    return isinstance(signal.getsignal(signal.SIGTERM), Counted)
 
 
 def hold(job: Held) -> None:
