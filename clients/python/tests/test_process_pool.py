@@ -8,6 +8,7 @@ import pytest
 from clusters import TIMEOUT, LocalCluster, write
 
 import coterie
+from coterie._state._references import ANY_VARIABLE, References
 
 _COMPARE = """
 import concurrent.futures, functools, multiprocessing, coterie
@@ -501,6 +502,43 @@ def test_a_call_that_reads_an_inherited_variable_fails(local: LocalCluster, tmp_
     error = "the call reads the variable SECRET, which workers do not get: pass env={'SECRET': os.environ['SECRET']}"
     durable = str([(1, f"RuntimeError: {error}")])
     assert local.script(tmp_path, script).splitlines() == ["None", error, error, "None", "True None", "(None, None)", "given", durable]
+
+
+def test_every_way_to_read_an_inherited_variable_fails(local: LocalCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(local.environment, "APP_RATE", "5")
+    script = """
+        import os, subprocess, coterie
+        KEY = "APP_RATE"
+        reads = [
+            lambda: os.environ.get("APP_" + "rate".upper(), "1"),
+            lambda: os.getenv(KEY),
+            lambda: os.environ.copy().get("APP_RATE", "1"),
+            lambda: os.path.expandvars("$APP_RATE/out"),
+            lambda: {name: value for name, value in os.environ.items() if name.startswith("APP_")},
+        ]
+        sound = [
+            lambda: subprocess.call(["true"], env={**os.environ, "APP_": "1"}),
+            lambda: subprocess.call(["true"], env=os.environ.copy()),
+            lambda: (env := os.environ.copy()).update(APP_RATE="0") or int(env["APP_RATE"]),
+            lambda: sum(name.startswith("SHOP_") for name in os.environ),
+            lambda: int(os.getenv(KEY + "S", "0")),
+        ]
+        for read in reads:
+            with coterie.Executor(1) as pool:
+                print("the variable APP_RATE" in str(pool.submit(read).exception()))
+        with coterie.Executor(1) as pool:
+            print([pool.submit(each).result() for each in sound], type(pool.submit(lambda: os.environ.copy()).result()).__name__)
+    """
+    assert local.script(tmp_path, script).splitlines() == ["True"] * 5 + ["[0, 0, 0, 0, 0] dict"]
+
+
+def test_only_a_computed_name_makes_every_variable_count() -> None:
+    def names(code: str) -> set[str]:
+        (references := References()).note_source(code.encode())
+        return references.variables
+
+    assert names("os.environ['A']; os.environ.get('B', 1); os.getenv('C', c); os.environ['D'] = x; 'E' in os.environ") == set("ABCDE")
+    assert all(ANY_VARIABLE in names(code) for code in ("os.getenv('A' + b)", "os.environ[a]", "a in os.environ", "dict(os.environ)"))
 
 
 def test_edited_package_data(local: LocalCluster, tmp_path: Path) -> None:

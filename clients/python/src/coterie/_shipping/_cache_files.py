@@ -141,6 +141,7 @@ def _settings(code: Code, tree: Tree) -> Iterator[_Part]:
     yield from ((f"the package {info.partition('-')[0]}", info) for infos in start.manifest.infos.values() for info in infos)
     yield from ((f"the global {change.name}", hashlib.sha256(pickle.dumps(change.value)).digest()) for change in start.changes)
     yield "NumPy's error settings", start.numpy_errors
+    yield from ((f"the inherited variable {name}", name) for name in start.reach.variables)
     yield "the decimal context", start.decimal_contexts
     yield "the names of the script's globals", start.reach.script_globals
     yield "the log levels", (start.log_levels, start.loggers)

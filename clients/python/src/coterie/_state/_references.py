@@ -5,6 +5,7 @@ from __future__ import annotations
 import dis
 import functools
 import itertools
+import re
 import sys
 import warnings
 from collections.abc import Mapping
@@ -20,6 +21,12 @@ ANY_MODULE = "__import__"
 ARGUMENTS = "__argv__"
 #: The code looks up the script's globals by name.
 SCRIPT_GLOBALS = "__globals__"
+#: Among the variables that code refers to: it computes their names, or uses the environment as a whole.
+ANY_VARIABLE = "="
+#: The instructions of `environ["A"]`, of `getenv("A")` with at most a simple default, and of `"A" in environ`.
+_LITERAL_LOOKUP = re.compile(
+    r"(environ|getenv) constant (\w+_SUBSCR|((constant|LOAD_(?!ATTR|METHOD)\w+) )?(PRE)?CALL)|constant (LOAD_\w+ )?environ CONTAINS_OP"
+)
 _ARGUMENT_READERS = {"argv", "parse_args", "parse_known_args", "parse_intermixed_args", "docopt", "FLAGS"}
 
 
@@ -35,6 +42,19 @@ def _loaded_modules(code: CodeType) -> list[object]:
 def _looks_up_own_globals(code: CodeType) -> bool:
     calls_globals = any(step.opname == "LOAD_GLOBAL" and step.argval == "globals" for step in dis.get_instructions(code))
     return calls_globals or "__name__" in _loaded_modules(code)
+
+
+def _computes_variables(code: CodeType) -> bool:
+    """Whether the code uses the environment in another way than with a literal name."""
+    words = []
+    for step in dis.get_instructions(code):
+        if step.opname == "LOAD_CONST":
+            words.append("constant")
+        elif step.argval in ("environ", "getenv", "expandvars") and step.opname.startswith("LOAD_"):
+            words.append(step.argval)
+        elif step.opname != "PUSH_NULL" and step.argval != "get":
+            words.append("BINARY_SUBSCR" if step.argrepr == "[]" else step.opname)
+    return bool(re.search("environ|getenv|expandvars", _LITERAL_LOOKUP.sub("", " ".join(words))))
 
 
 @functools.lru_cache(maxsize=4096)
@@ -54,7 +74,9 @@ def _scan(code: CodeType) -> tuple[_Names, _Names]:
         modules.add(SCRIPT_GLOBALS)
     if not _ARGUMENT_READERS.isdisjoint(code.co_names):
         modules.add(ARGUMENTS)
-    variables = set() if {"environ", "getenv"}.isdisjoint(code.co_names) else strings
+    variables = set[str]()
+    if not {"environ", "getenv", "expandvars"}.isdisjoint(code.co_names):
+        variables = strings - {ANY_VARIABLE} | ({ANY_VARIABLE} if _computes_variables(code) else set())
     for inner in code.co_consts:
         if isinstance(inner, CodeType):
             modules |= _scan(inner)[0]

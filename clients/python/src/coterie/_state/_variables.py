@@ -8,9 +8,12 @@ import re
 from collections.abc import Iterable, Mapping
 
 from . import _start_environment
+from ._references import ANY_VARIABLE
 
 #: These variables describe a machine or a process, so workers have their own.
 _LOCAL = re.compile(r"PATH|HOME|PWD|OLDPWD|TMPDIR|TEMP|TMP|LC_CTYPE|DISPLAY|VIRTUAL_ENV|(PYTHON|LD_|DYLD_|COTERIE_|XDG_|__CF_).*")
+#: These come and go with the terminal or notebook. They count only if code names them, so that another login keeps the cache.
+_SESSION = re.compile(r"_|SHLVL|STY|COLORTERM|LS_COLORS|WINDOWID|(SSH_|TMUX|TERM|DBUS_|JPY_|VSCODE_).*")
 #: Workers get these variables, and `TZ`, even if the client has inherited them.
 _LOCALE = re.compile(r"LANG|LC_(ALL|COLLATE|MESSAGES|MONETARY|NUMERIC|TIME)")
 
@@ -40,7 +43,9 @@ def adopt(variables: Mapping[str, str]) -> None:
     os.environ.update({name: value for name, value in variables.items() if not _LOCALE.fullmatch(name) or _has_locale(value)})
 
 
-def withheld(read: Iterable[str], sent: Iterable[str]) -> list[str]:
+def withheld(read: set[str], sent: Iterable[str]) -> list[str]:
     """Those of the variables which calls may read that a process pool would have, and that workers do not get."""
-    names = sorted(os.environ.keys() & set(read).difference(sent))
+    if ANY_VARIABLE in read:
+        read = read | {name for name in os.environ if not _SESSION.fullmatch(name)}
+    names = sorted(os.environ.keys() & read.difference(sent))
     return [name for name in names if not _LOCAL.fullmatch(name) or _start_environment.inherited().get(name) != os.environ[name]]

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Iterator
+from types import CodeType
 from typing import Any
 
 from .._protocol import Reach
@@ -23,12 +24,47 @@ script_globals: set[str] = set()
 _BY_NAME = "workers get only the globals that functions use directly: keep such values in a dictionary, or pass them as arguments"
 
 
-def is_called_by_user() -> bool:
-    """Whether the user's code has called the guard. A library that reads the same name has a default for it."""
+def _calling_code() -> CodeType | None:
+    """The user's code, if that has called the guard. A library that reads the same name has a default for it."""
     frame: Any = sys._getframe(1)
-    while frame and frame.f_globals.get("__name__") in (__name__, "coterie._worker._main_module", "os", "collections.abc"):
+    while frame and frame.f_globals.get("__name__") in (__name__, "coterie._worker._main_module", "os", "posixpath", "collections.abc"):
         frame = frame.f_back
-    return bool(frame) and not is_installed(frame.f_code.co_filename) and not frame.f_globals.get("__name__", "").startswith("coterie.")
+    is_users = frame and not is_installed(frame.f_code.co_filename) and not frame.f_globals.get("__name__", "").startswith("coterie.")
+    return frame.f_code if is_users else None
+
+
+def is_called_by_user() -> bool:
+    return _calling_code() is not None
+
+
+def _check_variable(name: object) -> None:
+    """For a name that the worker lacks."""
+    if isinstance(name, str) and name in _variables and is_called_by_user():
+        raise refusal(f"the call reads the variable {name}, which workers do not get: pass env={{{name!r}: os.environ[{name!r}]}}")
+
+
+def _prefixes(code: CodeType) -> Iterator[str]:
+    """The strings with which the code may pick variables from a listing."""
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from _prefixes(constant)
+        elif "startswith" in code.co_names:
+            yield from (each for each in (constant if type(constant) is tuple else [constant]) if isinstance(each, str) and len(each) > 1)
+
+
+class _CopiedEnvironment(dict[str, str]):
+    def __missing__(self, name: str) -> str:
+        _check_variable(name)
+        raise KeyError(name)
+
+    def get(self, name: str, default: Any = None) -> Any:
+        try:
+            return self[name]
+        except KeyError:
+            return default
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return dict, (dict(self),)
 
 
 class _Environment(type(os.environ)):  # type: ignore[misc]
@@ -36,9 +72,19 @@ class _Environment(type(os.environ)):  # type: ignore[misc]
         try:
             return super().__getitem__(name)
         except KeyError:
-            if name not in _variables or not is_called_by_user():
-                raise
-        raise refusal(f"the call reads the variable {name}, which workers do not get: pass env={{{name!r}: os.environ[{name!r}]}}")
+            _check_variable(name)
+            raise
+
+    def __iter__(self) -> Iterator[str]:
+        """A listing as such is sound, as when it is passed on to a program."""
+        if (code := _calling_code()) and (prefixes := tuple(_prefixes(code))):
+            for name in sorted(_variables.difference(super().__iter__())):
+                if name.startswith(prefixes):
+                    _check_variable(name)
+        yield from super().__iter__()
+
+    def copy(self) -> dict[str, str]:
+        return _CopiedEnvironment(self)
 
     def __delitem__(self, name: str) -> None:
         _variables.discard(name)
