@@ -2,6 +2,7 @@
 
 import os
 import subprocess
+import tempfile
 import warnings
 from pathlib import Path
 from typing import Any
@@ -120,12 +121,79 @@ def test_only_calls_that_list_unshipped_files_fail(local: LocalCluster, tmp_path
             print([str(pool.submit(int).exception())[:26] for _ in range(2)])
         try:
             coterie.connect().map(find, [99]).values()
-        except RuntimeError as error:
-            print(str(error)[:19])
+        except coterie.JobFailed as error:
+            print("the call has listed" in str(error))
         print(coterie.connect().map(find, [99], files=["a.dat"]).values())
     """
-    expected = ["[99, 199, 299]", "4 1", str(["the initializer has listed"] * 2), "the call has listed", "[['a.dat']]"]
+    expected = ["[99, 199, 299]", "4 1", str(["the initializer has listed"] * 2), "True", "[['a.dat']]"]
     assert local.script(tmp_path, script).splitlines() == expected
+
+
+def test_a_durable_call_that_misses_files_fails(cluster: coterie.Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def find(pattern: str) -> object:
+        return __import__("glob").glob(pattern, recursive=True)
+
+    write(tmp_path, {"data/a/1.csv": ""})
+    monkeypatch.chdir(tmp_path)
+    job = cluster.map(find, ["data/*/*.csv", "*.csv", "**/*.csv", "data/*/*.txt"], cache=True)
+    assert job.values(TIMEOUT, default=0) == [0, [], 0, []]
+    write(tmp_path, {"data/a/1.csv": "edited", "data/a/other": ""})
+    assert [index for index, text in job.failures(TIMEOUT).items() if "data/a/1.csv, which its worker" in text] == [0, 2]
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore")  # Finished calls keep their values.
+        job.retry(find, files=["data"])
+    assert job.values(TIMEOUT) == [["data/a/1.csv"], [], ["data/a/1.csv"], []]
+    job = cluster.map(abs, [1], initializer=find, initargs=["data/*"])
+    assert "the initializer has listed" in job.failures(TIMEOUT)[0]
+
+
+def test_a_reused_listing_that_misses_files_is_no_value(cluster: coterie.Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def submit() -> coterie.Job:
+        return cluster.map(lambda pattern: __import__("glob").glob(pattern), ["data/*.csv", "*.txt"], cache=True)
+
+    monkeypatch.chdir(tmp_path)
+    assert submit().values(TIMEOUT) == [[], []]
+    write(tmp_path, {"data/1.csv": ""})
+    job = submit()
+    assert job.values(TIMEOUT, default=0) == [0, []]
+    write(tmp_path, {"data/1.csv": "edited"})
+    assert list(job.failures(TIMEOUT)) == [0]
+    assert job.status()["state"] == "succeeded"  # So the new file has not changed the cache's keys.
+    for read in (job.values, lambda timeout: list(job.as_completed(timeout))):
+        with pytest.raises(RuntimeError, match="has listed files.*submit the map again"):
+            read(TIMEOUT)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only a pod has a /tmp of its own")
+def test_missed_temporary_files_are_reported(cluster: coterie.Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as folder, coterie.Executor(1, cluster=cluster) as pool:
+        write(Path(folder), {"a.csv": ""})
+        listing = f"import glob; glob.glob('{folder}/*.csv')"
+        with warnings.catch_warnings():
+            warnings.simplefilter("error")
+            pool.submit(os.listdir, "/var/tmp").result(TIMEOUT)
+            pool.submit(lambda: exec(compile(listing, "/site-packages/library.py", "exec"), {})).result(TIMEOUT)
+        with pytest.raises(RuntimeError, match="has listed files"):
+            pool.submit(exec, listing, {}).result(TIMEOUT)
+        with pytest.warns(coterie.JobWarning, match="has looked for .*a.csv"):
+            assert not pool.submit(os.path.exists, f"{folder}/a.csv").result(TIMEOUT)
+
+
+def test_a_missed_hidden_file_is_reported(cluster: coterie.Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def is_reported(name: str, source: str) -> bool:
+        pool._dispatcher._warned.clear()  # An executor warns only once.
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            pool.submit(lambda: exec(compile(f"import os; os.path.exists({name!r})", source, "exec"), {})).result(TIMEOUT)
+        return any(f"has looked for {tmp_path / name}" in str(each.message) for each in caught)
+
+    write(tmp_path, dict.fromkeys([".env", ".settings", ".git", ".cache/entry", "inner/.env"], ""))
+    names = [".env", ".settings", ".git", ".cache", "inner/.env"]
+    monkeypatch.chdir(tmp_path)
+    with coterie.Executor(1, cluster=cluster) as pool:
+        assert [name for name in names if is_reported(name, "own.py")] == [".env", ".settings"]
+        assert [name for name in names if is_reported(name, "/site-packages/library.py")] == [".env"]
 
 
 def test_a_call_that_removes_a_file_of_out_fails(cluster: coterie.Cluster, tmp_path: Path) -> None:

@@ -29,6 +29,9 @@ VALUES = f"{DIRECTORY}/values"
 #: In a cached map: the values of the items in one file, and a pickle of the offset and size of each, by its digest.
 ITEM_VALUES = f"{VALUES}/items"
 ITEM_INDEX = f"{VALUES}/index"
+#: In a durable map: names of the project's files that are not shipped, separated by null bytes.
+UNSHIPPED = f"{DIRECTORY}/unshipped"
+SHIP = "ship it with files=, or with workdir= unless git ignores it, and use a relative path within the working directory"
 #: A shell expression for the folder of the shipped files. With `here`, that is not the working directory.
 FILES = '"${COTERIE_FILES:-.}"'
 LEAF = f"exec sh {FILES}/{DIRECTORY}/worker"
@@ -281,6 +284,15 @@ class Look(NamedTuple):
     #: A pattern below `path`, and its matches in the worker. Without one, the worker lacks `path` itself.
     pattern: str = ""
     found: Sequence[str] = ()
+
+    @property
+    def must_be_whole(self) -> bool:
+        """Code picks from the entries of a folder, so the part that the user has shipped may be all that it needs."""
+        return not (self.pattern == "*" and self.found)
+
+    @staticmethod
+    def describe_miss(subject: str, path: str) -> str:
+        return f"{subject} has listed files, and missed {path}, which its worker does not have: {SHIP}"
 
 
 #: What calls have done with files: "list", "read" or "remove", the `Look`, the calls' places in their batch, and the worker's time.

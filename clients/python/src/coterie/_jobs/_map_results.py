@@ -11,8 +11,8 @@ from .._errors import CoterieError, JobFailed
 from .._files._archive import StrPath
 from .._files._uploads import Uploads
 from .._files._written import Output
-from .._protocol import LEAF, decode_outcomes, decode_stored
-from .._replies import _outcomes
+from .._protocol import LEAF, Reply, decode_outcomes, decode_stored
+from .._replies import _outcomes, _unshipped
 from .._replies._printing import Printer
 from .._results import ShardResult
 from ._nodes import LeftOut
@@ -35,6 +35,8 @@ class Reader:
         self._limit: float = math.inf
         #: The job's document, once all its results are read.
         self.end: dict[str, Any] = {}
+        #: The problem of each call that is stored as a success, and has no value all the same.
+        self.refused: dict[int, str] = {}
 
     def stop_after(self, status: dict[str, Any]) -> None:
         """If the job was running in this document, only the results that it had then are read."""
@@ -59,15 +61,28 @@ class Reader:
         if self.end and (missing := self.end["shards"]["successful"] - len(done)) > 0:
             raise CoterieError("notFound", f"{missing} results of job {self.end['id']} were removed or are lost", "submit the job again")
 
-    def values(self) -> Iterator[tuple[int, Any] | None]:
-        """Also shows what the calls have printed, and writes their files. A failed call gives None."""
+    def accept(self, result: ShardResult) -> Reply | None:
+        """None if the call has failed or missed files. A worker cannot tell that for a reused result, or outside of `UNSHIPPED`."""
+        if not result.ok:
+            return None
+        reply = decode_stored(result.output)
+        for use in reply.news.uses:
+            if problem := _unshipped.incomplete_listing(use, self._status.get("filesGivenAtMilliseconds", 0) / 1000):
+                self.refused[result.shard] = f"{problem} (submit the map again, because a retry keeps this call's result)"
+                return None
+        return reply
+
+    def values(self, is_strict: bool = True) -> Iterator[tuple[int, Any] | None]:
+        """Also shows what the calls have printed, and writes their files.
+
+        A failed call gives None. So does a `refused` one, which with `is_strict` raises at the end.
+        """
         warned: set[str] = set()
         printer, output = Printer(), self._output
         for result in self.results():
-            if not (result and result.ok):
+            if not (result and (reply := self.accept(result))):
                 yield None
                 continue
-            reply = decode_stored(result.output)
             (outcome,) = decode_outcomes(reply.outcomes)
             value = _outcomes.load(outcome.payload, result.node)
             _outcomes.show(reply, result.node, printer, warned)
@@ -83,6 +98,8 @@ class Reader:
         _outcomes.show_notes(left_out.notes(), warned)
         if output:
             output.check()
+        if is_strict and self.refused:
+            raise RuntimeError(self.refused[min(self.refused)])
 
 
 def values(transport: Transport, path: str, status: dict[str, Any], out: StrPath | None, default: object) -> list[Any]:
@@ -90,12 +107,14 @@ def values(transport: Transport, path: str, status: dict[str, Any], out: StrPath
         raise JobFailed(status)
     reader = Reader(transport, path, status, out)
     reader.stop_after(status)
-    found = dict(filter(None, reader.values()))
+    found = dict(filter(None, reader.values(is_strict=default is ...)))
     return [found.get(index, default) for index in range(max(status["shards"]["total"] or 0, max(found, default=-1) + 1))]
 
 
 def failures(transport: Transport, path: str, status: dict[str, Any]) -> dict[int, str]:
     reader = Reader(transport, path, status)
     reader.stop_after(status)
-    found = {result.shard: None if result.ok else result.stderr.strip() or result.error for result in filter(None, reader.results())}
+    found: dict[int, str | None] = {}
+    for result in filter(None, reader.results()):
+        found[result.shard] = None if reader.accept(result) else reader.refused.get(result.shard) or result.stderr.strip() or result.error
     return {index: text for index, text in sorted(found.items()) if text is not None}

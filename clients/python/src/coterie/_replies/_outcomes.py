@@ -30,9 +30,6 @@ def _warn_once(key: str, message: str | None, warned: set[str]) -> None:
 def show(reply: Reply, node: str, printer: Printer, warned: set[str]) -> None:
     """Shows what the calls have printed and logged, and the worker's warnings. `warned` records those that are not repeated."""
     printer.show_reply(reply)
-    # Only the reader of a durable map can compare a listing with the client's files. An executor has done that already.
-    if listing := next(filter(None, map(_unshipped.incomplete_listing, reply.news.uses)), None):
-        raise RuntimeError(listing)
     if files := reply.news.temporary_files:
         problem = f"calls on {node} left files in a temporary folder that only their worker has: {files}"
         _warn_once("temporary files", f"{problem} (to get them, write to relative paths and pass out= or return_files=)", warned)

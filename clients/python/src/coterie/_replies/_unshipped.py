@@ -7,26 +7,31 @@ from __future__ import annotations
 
 import contextlib
 import glob
+import itertools
 import os
 import pickle
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
-from .._files._archive import is_key
+from .._files._archive import Content, Tree, is_key
 from .._files._windows import with_slashes
-from .._protocol import Kind, Look, Outcome, Raised, Reply, Use, encode
+from .._protocol import SHIP, Kind, Look, Outcome, Raised, Reply, Use, encode
 
-_SHIP = "ship it with files=, or with workdir= unless git ignores it, and use a relative path within the working directory"
 _REMOVE = "do that in the client, or pass here=True if the nodes share the folder"
+#: Bounds for `names`: the entries that it looks at, those of one folder, and the names that it gives.
+_MOST_ENTRIES = 5000
+_FOLDER_ENTRIES = 200
+_MOST_NAMES = 1000
 
 
 def _lacking(look: Look) -> Iterator[str]:
     if not look.pattern:
-        return filter(os.path.exists, [look.path])
+        # A hidden folder is a tool's, such as an environment named `.env`.
+        return filter(os.path.isfile if os.path.basename(look.path).startswith(".") else os.path.exists, [look.path])
     found = set(look.found)
-    names = map(with_slashes, glob.iglob(look.pattern, root_dir=look.path, recursive=True))
-    return (os.path.join(look.path, name) for name in names if name not in found)
+    matches = map(with_slashes, glob.iglob(look.pattern, root_dir=look.path, recursive=True))
+    return (os.path.join(look.path, name) for name in matches if name not in found)
 
 
 def _is_data(path: str) -> bool:
@@ -48,10 +53,32 @@ def _is_data(path: str) -> bool:
     return True
 
 
+def names(project: str | None, shipped: Tree) -> Content:
+    """The file `UNSHIPPED`. It has the upper part of a large project, and `incomplete_listing` covers the rest."""
+    # A home is no project, and macOS asks the user before a program lists some of its folders.
+    is_project = project and project not in (os.path.expanduser("~"), os.path.dirname(project))
+    entries = itertools.islice(_entries(project), _MOST_ENTRIES) if project and is_project else ()
+    # Which modules count as data depends on what is imported, and that is slow to find out.
+    found = (name for name, path in entries if name not in shipped and not name.endswith(".py") and _is_data(path))
+    return Content(b"\0".join(map(os.fsencode, sorted(itertools.islice(found, _MOST_NAMES)))))
+
+
+def _entries(project: str) -> Iterator[tuple[str, str]]:
+    """The name in the project and the path of what is not hidden, level by level."""
+    folders = [("", project)]
+    for prefix, folder in folders:
+        with contextlib.suppress(OSError), os.scandir(folder) as entries:
+            for entry in itertools.islice(entries, _FOLDER_ENTRIES):
+                if not entry.name.startswith("."):
+                    yield prefix + entry.name, entry.path
+                    if entry.is_dir() and _is_data(entry.path):
+                        folders.append((f"{prefix}{entry.name}/", entry.path))
+
+
 def missed(looks: Iterable[Look]) -> str | None:
     """A warning about the first file that the client has and a call has missed."""
     for path in filter(_is_data, (path for look in looks for path in _lacking(look))):
-        return f"a call has looked for {path}, which its worker does not have: {_SHIP}"
+        return f"a call has looked for {path}, which its worker does not have: {SHIP}"
     return None
 
 
@@ -62,14 +89,14 @@ def kept(removed: Iterable[str]) -> str | None:
     return None
 
 
-def incomplete_listing(use: Use) -> str | None:
-    """An error if calls have listed files, and the client had one more at that time."""
+def incomplete_listing(use: Use, submitted: float = 0) -> str | None:
+    """An error if calls have listed files, and the client had one more at that time, or when a job that reuses them was `submitted`."""
     verb, look, _, time = use
-    # Code picks from the entries of a folder, so the part that the user has shipped may be all that it needs.
-    for path in filter(_is_data, _lacking(look)) if verb == "list" and not (look.pattern == "*" and look.found) else ():
+    for path in filter(_is_data, _lacking(look)) if verb == "list" and look.must_be_whole else ():
         with contextlib.suppress(OSError):
-            if os.lstat(path).st_ctime <= time:
-                return f"the call has listed files, and missed {path}, which its worker does not have: {_SHIP}"
+            # An edit changes the time of the file, but not that of its folder, which a new file does.
+            if min(os.lstat(path).st_ctime, os.stat(os.path.dirname(path)).st_ctime) <= max(time, submitted):
+                return look.describe_miss("the call", path)
     return None
 
 

@@ -19,7 +19,7 @@ from typing import NamedTuple
 from .._files._archive import Content, Tree
 from .._jobs._titles import function_name
 from .._pickling import CACHED, is_importable
-from .._protocol import DIRECTORY, INITIALIZER, ITEM_INDEX, ITEM_VALUES, LIBRARY, START, Start
+from .._protocol import DIRECTORY, INITIALIZER, ITEM_INDEX, ITEM_VALUES, LIBRARY, START, UNSHIPPED, Start
 from .._state._positions import POSITIONS, is_source_path
 from ._modules import Code
 from ._packages import Selection
@@ -55,7 +55,7 @@ def cache_files(function: object, used: Mapping[str, object], packer: Packer, co
     positions = packer.positions.encode()
     sources = {place: content.data for place, (_, content) in code.files.items() if place.endswith(".py")}
     modules = {place: module for place, source in sources.items() if (module := _read_module(source))}
-    digests, parts = {PARTS: "-", RECORD: "-"}, [*_settings(code, tree), *_shipped(selection), *_statements(modules)]
+    digests, parts = {PARTS: "-", RECORD: "-", UNSHIPPED: "-"}, [*_settings(code, tree), *_shipped(selection), *_statements(modules)]
     digests |= {ITEM_VALUES: "-", ITEM_INDEX: "-"}  # Each shard has the digests of the values that it uses.
     if _reads_positions(packer.positions.names) or any(module.reads_positions for module in modules.values()):
         parts.append(("the line numbers or comments, which the calls can read", (positions, sorted(sources.items()))))

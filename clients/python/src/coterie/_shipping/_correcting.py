@@ -17,7 +17,8 @@ from typing import Any
 
 from .._errors import CoterieError
 from .._files._archive import Content, Link, Tree
-from .._protocol import DIRECTORY, LIBRARY, SETTINGS, START, Start, encode
+from .._protocol import DIRECTORY, LIBRARY, SETTINGS, START, UNSHIPPED, Start, encode
+from .._replies import _unshipped
 from .._state._values import flatten
 from .._worker._correction import CORRECTION, Corrected
 from ._cache_files import DIGESTS, PARTS, RECORD, listing
@@ -98,6 +99,7 @@ def corrected(function: Callable[..., object], tree: Tree, project: Tree, given:
     variables = {name: value for name, value in (start.variables | own.variables).items() if name not in known["variables"]}
     own = own._replace(variables=variables, project=start.project, folders=start.folders, inodes=start.inodes)
     tree |= packages | {SETTINGS: new[SETTINGS], START: Content(encode(own._replace(originals=start.originals | own.originals)))}
+    tree[UNSHIPPED] = _unshipped.names(start.project, tree)
     # The digests stand for the earlier modules. The mark makes the cache keys of this run differ from those of any other.
     mark = secrets.token_hex(16)
     tree[DIGESTS] = listing({PARTS: mark})

@@ -29,13 +29,14 @@ from .._protocol import (
     START,
     UNFIT,
     UNFIT_EXIT,
+    UNSHIPPED,
     VALUES,
     Change,
     Reach,
     Start,
     encode,
 )
-from .._replies import _logs
+from .._replies import _logs, _unshipped
 from .._state import _carried, _inherited, _subclasses, _variables
 from .._state._references import ANY_MODULE, ARGUMENTS, SCRIPT_GLOBALS, SUBCLASSES
 from .._state._settings import without_arguments
@@ -306,6 +307,8 @@ class Environment:
         if self._script:
             start = start._replace(script=self._add_script(self._script, tree))
         tree[START] = Content(encode(start))
+        if start.is_durable:
+            tree[UNSHIPPED] = _unshipped.names(start.project, tree)
         python_path = ":".join(f'"$PWD"/{shlex.quote(place)}' for place in [*sorted(search), LIBRARY, SITE])
         tree[f"{DIRECTORY}/worker"] = Content(
             f"cd {FILES} || exit\nexport PYTHONHASHSEED={shlex.quote(self._hash_seed)}\n"

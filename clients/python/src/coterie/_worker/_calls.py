@@ -38,6 +38,7 @@ from . import _guards, _main_module, _programs
 from ._arrivals import Arrivals
 from ._correction import CORRECTION, Correction
 from ._imports import Imports, Originals
+from ._listings import Listings
 from ._looks import Looks
 from ._value_files import ValueFiles, ValueMissing
 
@@ -157,7 +158,7 @@ class CallRunner:
         # Programs tell workers from the main process, and from each other, by this name and number.
         multiprocessing.current_process().name = f"Worker-{os.getpid()}"
         vars(multiprocessing.current_process())["_identity"] = (os.getpid(),)
-        self._looks = Looks(start)
+        self._looks, self._listings = Looks(start), Listings(start.project)
         if start.project:
             self._looks.install()
         root = os.getcwd()
@@ -182,6 +183,7 @@ class CallRunner:
             if os.path.exists(initializer):
                 self._looks.call = -1
                 _initialize(initializer)
+                self._listings.check(self._looks.listings(), "the initializer")
         except BaseException as error:
             self._failure = _describe(error)
 
@@ -212,6 +214,8 @@ class CallRunner:
         finally:
             self._arrivals.check(function, parts)
         del parts
+        if self._looks.has_listings:
+            self._listings.check(self._looks.listings(), "the call")
         try:
             return dump_parts(value, self._pickler)
         except Exception as error:

@@ -16,11 +16,12 @@ import sys
 import threading
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from .._attributes import dispensable
-from .._protocol import DIRECTORY, LIBRARY, SITE, VALUES, Look, Start, Use
+from .._protocol import DIRECTORY, LIBRARY, POD_PROGRAMS, SITE, VALUES, Look, Start, Use
+from .._state._marks import is_installed
 
 #: The most paths that are noted for one batch, and the most matches of all its patterns.
 _MOST_PATHS = 1000
@@ -29,6 +30,14 @@ _MOST_MATCHES = 10_000
 _SEARCHERS = {"_frozen_importlib_external", "importlib", "importlib_metadata", "pkgutil", "pkg_resources", "glob", "pathlib"}
 #: The `dir_fd` of an event whose path is an ordinary one.
 _NO_DESCRIPTOR = (-1, None)
+
+
+def _is_users_lookup() -> bool:
+    """Whether the code that has called the standard library is not that of an installed package."""
+    for frame, _ in traceback.walk_stack(sys._getframe()):
+        if frame.f_globals is not globals() and frame.f_globals.get("__name__", "").partition(".")[0] not in sys.stdlib_module_names:
+            return not is_installed(frame.f_code.co_filename)
+    return False
 
 
 class _Stat:
@@ -54,6 +63,7 @@ class Looks:
     def __init__(self, start: Start) -> None:
         self._start, self._root = start, os.getcwd()
         self._folders = [folder for folder in start.folders if folder != os.sep]
+        self._temporary = ("/tmp/", "/var/tmp/") if os.path.isdir(POD_PROGRAMS) else ()
         self._missing: set[str] = set()
         self._removed: set[str] = set()
         self._matches: dict[tuple[str, str], list[str]] = {}
@@ -97,15 +107,15 @@ class Looks:
         removed, self._removed = self._removed, set()
         matches, self._matches = self._matches, {}
         self._room = _MOST_MATCHES
-        looks = [Look(theirs) for path in sorted(missing - removed) if not self._exists(path) for theirs in self._in_client(path)]
-        looks += [Look(theirs, pattern, found) for (path, pattern), found in matches.copy().items() for theirs in self._in_client(path)]
+        looks = [Look(theirs) for path in sorted(missing - removed) if not self._exists(path) for theirs in self._sought(path)]
+        looks += [Look(theirs, pattern, found) for (path, pattern), found in matches.copy().items() for theirs in self._sought(path)]
         gone = [path for path in sorted(removed) if not self._exists(path)]
         uses, self._uses = self._uses, {}
         used: list[Use] = [
             (verb, Look(theirs, pattern, matches.get((path, pattern), ())), sorted(calls), time.time())
             for (verb, path, pattern), calls in uses.copy().items()
             if verb == "read" or path in gone or (path, pattern) in matches
-            for theirs in self._in_client(path, *self._start.out[: verb == "remove"])
+            for theirs in (self._sought(path) if verb == "list" else self._in_client(path, *self._start.out[: verb == "remove"]))
         ]
         return looks, [theirs for path in gone for theirs in self._in_client(path, *self._start.out[:1])], used
 
@@ -113,9 +123,15 @@ class Looks:
     def has_listings(self) -> bool:
         return bool(self._matches)
 
+    def listings(self) -> Iterator[Look]:
+        """What the running call has listed."""
+        for (verb, path, pattern), calls in self._uses.copy().items():
+            if verb == "list" and self.call in calls and (found := self._matches.get((path, pattern))) is not None:
+                yield from (Look(theirs, pattern, found) for theirs in self._sought(path))
+
     def _use(self, verb: str, path: str, pattern: str = "") -> None:
         key = verb, path, pattern
-        if self.call is not None and (key in self._uses or len(self._uses) < _MOST_PATHS and self._in_client(path)):
+        if self.call is not None and (key in self._uses or len(self._uses) < _MOST_PATHS and (verb == "list" or self._in_client(path))):
             self._uses.setdefault(key, set()).add(self.call)
 
     def _handle(self, handler: Callable[..., None], *args: object) -> None:
@@ -158,17 +174,29 @@ class Looks:
         is_hidden = any(part.startswith((".", "__pycache__")) and part not in (".", "..") for part in place.split(os.sep))
         return [] if is_hidden else [os.path.normpath(os.path.join(base, place)) for base in bases]
 
-    def _note(self, paths: set[str], path: Any) -> None:
-        if len(paths) < _MOST_PATHS and self._in_client(path := self._normalized(os.fsdecode(path))):
-            paths.add(path)
+    def _sought(self, path: str) -> list[str]:
+        """Like `_in_client`, but with hidden files at the top of the project, and with what is below the pod's own temporary folders."""
+        if paths := self._in_client(path):
+            return paths
+        folder, name = os.path.split(path)
+        if name.startswith(".") and folder in (self._root, f"{self._root}/{LIBRARY}", *self._folders):
+            return [os.path.join(theirs, name) for theirs in self._in_client(folder) if name != ".git"]
+        return [path] if path.startswith(self._temporary) and "/." not in path and not f"{path}/".startswith(f"{self._root}/") else []
+
+    def _counts(self, path: str) -> bool:
+        """Libraries probe for hidden and temporary files of their own, but they read `.env` for the user."""
+        return bool(self._in_client(path) or self._sought(path) and (os.path.basename(path).startswith(".env") or _is_users_lookup()))
 
     def _on_missing(self, path: Any) -> None:
-        self._note(self._missing, path)
+        if len(self._missing) < _MOST_PATHS and self._counts(path := self._normalized(os.fsdecode(path))):
+            self._missing.add(path)
 
     def _on_remove(self, path: Any, descriptor: int | None = None) -> None:
         if descriptor in _NO_DESCRIPTOR:
-            self._note(self._removed, path)
-            self._use("remove", self._normalized(os.fsdecode(path)))
+            path = self._normalized(os.fsdecode(path))
+            if len(self._removed) < _MOST_PATHS and self._in_client(path):
+                self._removed.add(path)
+            self._use("remove", path)
 
     def _on_open(self, path: Any, mode: str | None, flags: int) -> None:
         # `os.open` has no mode, and its event does not tell whether the path is relative to a descriptor.
@@ -196,8 +224,9 @@ class Looks:
         given, rest = os.path.join(os.fsdecode(folder), *fixed), "/".join(parts[len(fixed) :])
         if not rest:
             return None if os.path.lexists(given) else self._on_missing(given)
-        path = self._normalized(given)
-        if (path, rest) not in self._matches and len(self._matches) < _MOST_PATHS and self._room > 0 and self._in_client(path):
+        if os.path.basename(path := self._normalized(given)).startswith(".") and not self._in_client(path) or not self._counts(path):
+            return
+        if (path, rest) not in self._matches and len(self._matches) < _MOST_PATHS and self._room > 0:
             found = list(itertools.islice(glob.iglob(rest, root_dir=given, recursive=True), self._room))
             self._room -= len(found)
             if self._room > 0:
