@@ -11,6 +11,7 @@ import itertools
 import os
 import pickle
 import sys
+import time
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
@@ -19,8 +20,9 @@ from .._files._windows import with_slashes
 from .._protocol import SHIP, Kind, Look, Outcome, Raised, Reply, Use, encode
 
 _REMOVE = "do that in the client, or pass here=True if the nodes share the folder"
-#: Bounds for `names`: the entries that it looks at, those of one folder, and the names that it gives.
-_MOST_ENTRIES = 5000
+#: Bounds for `names`: the entries that it looks at in any case, its time for more, the entries of one folder, and the names that it gives.
+_LEAST_ENTRIES = 100
+_SECONDS = 0.05
 _FOLDER_ENTRIES = 200
 _MOST_NAMES = 1000
 
@@ -57,7 +59,7 @@ def names(project: str | None, shipped: Tree) -> Content:
     """The file `UNSHIPPED`. It has the upper part of a large project, and `incomplete_listing` covers the rest."""
     # A home is no project, and macOS asks the user before a program lists some of its folders.
     is_project = project and project not in (os.path.expanduser("~"), os.path.dirname(project))
-    entries = itertools.islice(_entries(project), _MOST_ENTRIES) if project and is_project else ()
+    entries = _entries(project) if project and is_project else ()
     # Which modules count as data depends on what is imported, and that is slow to find out.
     found = (name for name, path in entries if name not in shipped and not name.endswith(".py") and _is_data(path))
     return Content(b"\0".join(map(os.fsencode, sorted(itertools.islice(found, _MOST_NAMES)))))
@@ -65,10 +67,12 @@ def names(project: str | None, shipped: Tree) -> Content:
 
 def _entries(project: str) -> Iterator[tuple[str, str]]:
     """The name in the project and the path of what is not hidden, level by level."""
-    folders = [("", project)]
+    folders, counter, deadline = [("", project)], itertools.count(), time.monotonic() + _SECONDS
     for prefix, folder in folders:
         with contextlib.suppress(OSError), os.scandir(folder) as entries:
             for entry in itertools.islice(entries, _FOLDER_ENTRIES):
+                if next(counter) >= _LEAST_ENTRIES and time.monotonic() > deadline:
+                    return
                 if not entry.name.startswith("."):
                     yield prefix + entry.name, entry.path
                     if entry.is_dir() and _is_data(entry.path):
@@ -91,11 +95,11 @@ def kept(removed: Iterable[str]) -> str | None:
 
 def incomplete_listing(use: Use, submitted: float = 0) -> str | None:
     """An error if calls have listed files, and the client had one more at that time, or when a job that reuses them was `submitted`."""
-    verb, look, _, time = use
+    verb, look, _, listed = use
     for path in filter(_is_data, _lacking(look)) if verb == "list" and look.must_be_whole else ():
         with contextlib.suppress(OSError):
             # An edit changes the time of the file, but not that of its folder, which a new file does.
-            if min(os.lstat(path).st_ctime, os.stat(os.path.dirname(path)).st_ctime) <= max(time, submitted):
+            if min(os.lstat(path).st_ctime, os.stat(os.path.dirname(path)).st_ctime) <= max(listed, submitted):
                 return look.describe_miss("the call", path)
     return None
 
