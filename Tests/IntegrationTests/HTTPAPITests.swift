@@ -83,7 +83,12 @@ extension Integration {
                 let owner = try await Caller(cluster, role: "operator")
                 try await owner.ok("POST /v1/gathers", #"{"name": "x", "leaf": "echo secret"}"#)
                 try await owner.ok("GET /v1/gathers/x/output")
-                try await owner.ok("POST /v1/queues/x/jobs", #"{"jobs": [{"body": "x"}]}"#)
+                try await owner.ok("POST /v1/queues/x/jobs", #"{"jobs": [{"body": "x"}, {"body": "y"}]}"#)
+                // Without a buried job, a retry only reads.
+                let reserved = try await owner.ok("POST /v1/queues/x/reserve").json["jobs"]?.arrayValue?.first
+                let (id, lease) = (try #require(reserved?["id"]?.intValue), try #require(reserved?["lease"]?.intValue))
+                try await owner.ok(
+                    "POST /v1/reservations", #"{"jobs": [{"id": \#(id), "lease": \#(lease), "action": "bury"}]}"#)
                 let paths = try await owner.ok("GET /openapi.json").json["paths"]?.objectValue ?? []
                 let routes = paths.flatMap { path in
                     (path.value.objectValue ?? []).map { "\($0.key.uppercased()) \(path.key)" }
@@ -111,13 +116,15 @@ extension Integration {
                     user: 65_534)
                 #expect(stranger.lines == Self.everyone.map { _ in "200" } + Self.reads.map { _ in "403" })
 
+                let administrator = try await Caller(cluster, role: "admin")
+                #expect(try status("GET /v1/gathers/{id}/files", administrator) == 403)
+
                 for role in ["reader", "submitter", "runner", "operator", "admin"] {
                     let caller = try await Caller(cluster, role: role)
                     for route in routes {
-                        let hasRole: Bool =
+                        let isAllowed: Bool =
                             ["operator", "admin"].contains(role) || Self.writes[route]?.role ?? role == role
                             || role == "submitter" && Self.writes[route]?.role == "reader"
-                        let isAllowed: Bool = hasRole && route != "GET /v1/gathers/{id}/files"
                         let answer = try status(route, caller)
                         #expect(
                             isAllowed ? [200, 201, 400, 404, 409].contains(answer) : answer == 403,

@@ -15,7 +15,7 @@ os.environ["EARLY"] = "set"
 import coterie, pathlib
 data = os.urandom(3_000_000)
 with coterie.Executor(1) as pool:
-    print(pool.submit(lambda: [os.environ.get(name) for name in ("EARLY", "SECRET")]).result())
+    print(pool.submit(lambda: list(map(dict(os.environ).get, ["EARLY", "SECRET"]))).result())
     print(pool.submit(bytes.swapcase, data).result() == data.swapcase(), repr(pool.submit(pathlib.Path.with_suffix, pathlib.Path("a"), ".b").result()))
 cluster = coterie.connect()
 print(cluster.submit("echo $1", args=["job"]).result(), end="")

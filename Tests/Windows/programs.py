@@ -106,7 +106,7 @@ def native_packages():
 
 @program
 def variables():
-    expect(call(lambda: [os.environ.get(name) for name in ("SET_EARLY", "INHERITED")]), ["yes", None])
+    expect(call(lambda: list(map(dict(os.environ).get, ["SET_EARLY", "INHERITED"]))), ["yes", None])
 
 
 @program
