@@ -55,9 +55,9 @@ def cases(desk: Desk) -> Iterator[Case]:
     yield both("shared", f"20 calls share {size // 5} MB", "out = sum(x.result() for x in [pool.submit(numpy.size, array) for _ in range(20)])", array)
     yield both("joblib", f"joblib, {count} small calls", loop.format(f"joblib.delayed(abs)(i) for i in range({count})"), peer="loky")
     yield both("joblib-array", f"joblib, 40 calls share {size // 5} MB", loop.format("joblib.delayed(numpy.size)(array) for _ in range(40)"), array, "loky")
-    count = desk.pick(100, 2000)
-    yield Case("py.durable", f"cluster.map of {count}", ours.action(f"out = sum(cluster.map(abs, range({count})).values())"),
-               [Peer(POOL, theirs.action(f"out = sum(pool.map(abs, range({count})))"))])
+    for name, count in [("durable", desk.pick(100, 2000)), ("durable-many", desk.pick(1000, 20_000))]:
+        yield Case(f"py.{name}", f"cluster.map of {count}", ours.action(f"out = sum(cluster.map(abs, range({count})).values())"),
+                   [Peer(POOL, theirs.action(f"out = sum(pool.map(abs, range({count})))"))])
 
     if desk.is_small:
         yield Case("py.command", "cluster.submit, one shard", ours.action("out = cluster.submit('echo 1').result()"),
