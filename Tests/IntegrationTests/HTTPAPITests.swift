@@ -116,8 +116,11 @@ extension Integration {
                     user: 65_534)
                 #expect(stranger.lines == Self.everyone.map { _ in "200" } + Self.reads.map { _ in "403" })
 
-                let administrator = try await Caller(cluster, role: "admin")
-                #expect(try status("GET /v1/gathers/{id}/files", administrator) == 403)
+                // Below, these roles delete the job before they get to its files.
+                for role in ["operator", "admin"] {
+                    let caller = try await Caller(cluster, role: role)
+                    #expect(try status("GET /v1/gathers/{id}/files", caller) == 403, "\(role)")
+                }
 
                 for role in ["reader", "submitter", "runner", "operator", "admin"] {
                     let caller = try await Caller(cluster, role: role)
