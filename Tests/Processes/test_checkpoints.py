@@ -467,9 +467,22 @@ def test_random_kills_leave_no_torn_outdated_or_foreign_checkpoint(new_cluster, 
         assert any(step > 0 for step, _, _ in job.notes("begins"))
 
 
-@pytest.mark.parametrize(("megabytes", "times"), [(64, 3), pytest.param(1024, 20, marks=pytest.mark.long)])
-def test_a_large_checkpoint_is_replaced_in_bounded_room(new_cluster, megabytes, times):
-    with plain(new_cluster, 3, "--job-storage=16GiB") as cluster:
+def copy_programs(programs, target):
+    target.mkdir()
+    for name in ("coterie", "coterie-static", "coterie-init"):
+        shutil.copy(programs / name, target)
+    return target
+
+
+@pytest.mark.parametrize(("megabytes", "times", "storage"), [(64, 3, "/dev/shm"), pytest.param(1024, 20, "/var/tmp", marks=pytest.mark.long)],
+                         ids=["memory", "disk"])
+def test_a_large_checkpoint_is_replaced_in_bounded_room(new_cluster, programs, megabytes, times, storage):
+    """Storing must cost no election. The short case runs beside other tests, so it keeps the nodes' data and programs off the shared disk.
+
+    When that disk stalls, a leader rightly hands over, or waits for a page of its own program.
+    """
+    with workspace(storage) as directory, plain(new_cluster, 3, "--job-storage=16GiB", directory=directory,
+                                                programs=copy_programs(programs, directory / "programs")) as cluster:
         client = cluster.client()
         client.directory.chmod(0o777)
         term = client.json("status")["term"]
