@@ -32,6 +32,8 @@ public struct ContainerNotice: Hashable, Sendable, CustomStringConvertible {
         case slowShard
         /// No queue job has succeeded in a pod since it got its containers, and some have failed.
         case failingJobs
+        /// The latest queue jobs of an old pod in a rollout have failed. Needs ``FeatureLevel/judgedRollouts``.
+        case oldJobsFail
 
         public var text: String {
             switch self {
@@ -53,6 +55,7 @@ public struct ContainerNotice: Hashable, Sendable, CustomStringConvertible {
             case .partialAnswers: "gives partial answers"
             case .slowShard: "has a slow shard"
             case .failingJobs: "has only failed jobs"
+            case .oldJobsFail: "fails jobs with its old template"
             }
         }
     }

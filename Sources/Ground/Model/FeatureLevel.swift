@@ -118,4 +118,10 @@ public enum FeatureLevel {
     public static let directTransfers: Int = 8
     /// A client may add values to a running job, and a stream leaf may answer in pieces.
     public static let jobValues: Int = 8
+    /// Every change is on trial and can be opened again, an undo restores ConfigMaps, and a drain moves old pods.
+    public static let judgedRollouts: Int = 8
+    /// A rollout lets a pod finish its queue jobs, and a job that is cut keeps a record of that.
+    public static let finishedJobs: Int = 8
+    /// A buried job gives up its deduplication key to a later put.
+    public static let buriedKeys: Int = 8
 }

@@ -120,7 +120,7 @@ extension Agent {
         guard let (spec, status) = pods.present(name) else {
             return .failure(CoterieError(.unavailable, "the pod \(name) does not run here"))
         }
-        let sidecars = spec.initContainers.filter(\.restartAlways).map(\.name)
+        let roles: [String: ContainerRole] = Dictionary(zip(spec.allContainers.map(\.name), spec.roles)) { $1 }
         let relying: [String] = spec.allContainers.filter(\.mayRelyOnLease).map(\.name)
         let update: LeaderHandover? = pods.handover(of: name)
         let containers = status.containers.map { container -> JSONValue in
@@ -130,9 +130,8 @@ extension Agent {
                 case .waiting: container.lastExit != nil
                 case .terminated(let code, _): code != 0
                 }
-            let role = sidecars.contains(container.name) ? "sidecar" : container.isInit ? "init" : "app"
             return [
-                "name": .string(container.name), "role": .string(role),
+                "name": .string(container.name), "role": JSONValue(roles[container.name]?.rawValue),
                 "running": .bool(container.hasProcess), "down": .bool(update?.isDown(container.name) ?? hasEnded),
                 "mayRely": .bool(relying.contains(container.name)),
                 "lastExitCode": container.lastExit.map { JSONValue(Int($0.code)) } ?? .null,

@@ -51,14 +51,6 @@ extension PodRecord {
 }
 
 extension PodSpec {
-    /// The container for which the pod exists: its queue worker, or else the first entry of `containers` that is none of
-    /// Coterie's helpers. For connections and jobs, all others are its sidecars, in whichever list they stand.
-    package var application: ContainerSpec? {
-        containers.first { $0.suppliedCommand == "worker" }
-            ?? containers.first { !["ambassador", "elector", "sidecar", "adapter"].contains($0.suppliedCommand) }
-            ?? containers.first(where: \.mayCarryRequests)
-    }
-
     /// Whether one of the replaced containers may be a sidecar that is ready merely because it runs. That is also so for
     /// the application beside an unchanged main container, because the order of the two is only a convention.
     package func hasUncheckedSidecar(among replaced: Set<String>) -> Bool {
@@ -67,17 +59,4 @@ extension PodSpec {
             replaced.contains($0.name) && $0.startupProbe == nil && $0.readinessProbe == nil && !$0.isSuppliedAmbassador
         }
     }
-}
-
-extension ContainerSpec {
-    /// The subcommand, such as `sidecar`, if the container runs the program `coterie`; otherwise nil.
-    package var suppliedCommand: String? {
-        let words: [String] = command + arguments
-        return words.first?.split(separator: "/").last == "coterie" ? words.dropFirst().first : nil
-    }
-
-    package var isSuppliedAmbassador: Bool { suppliedCommand == "ambassador" }
-
-    /// False for Coterie's log sidecar and adapter, which only read what the application has written.
-    package var mayCarryRequests: Bool { !["sidecar", "adapter"].contains(suppliedCommand) }
 }
