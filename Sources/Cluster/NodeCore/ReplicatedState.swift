@@ -156,7 +156,7 @@ package struct ReplicatedState: Sendable {
         let result: StateResult
         switch command.command {
         case .queue(let queue):
-            result = .queue(queues.apply(queue, index: index, now: milliseconds, payload: payload))
+            result = .queue(queues.apply(queue, index: index, now: milliseconds, payload: payload, level: level))
         case .lease(let lease): result = .lease(leases.apply(lease, index: index, now: milliseconds))
         case .scheduling(.createGather(let definition, _)) where hasPodsWithAccount(ofEarlierJob: definition.id):
             result = .scheduling(ReplicatedState.earlierPodsRemain(definition.id))

@@ -19,8 +19,8 @@ public struct QueueAPI {
         case bury(lease: UInt64, priority: UInt32?)
         /// Stores a failure with the job. Releases the job after the delay, or buries it if there is none.
         case fail(lease: UInt64, reason: String, standardError: [UInt8] = [], delayMilliseconds: UInt64? = nil)
-        /// Returns the job to its queue without counting an attempt.
-        case giveBack(lease: UInt64, delayMilliseconds: UInt64)
+        /// Returns the job to its queue without counting an attempt. `reason` says why its work was cut short.
+        case giveBack(lease: UInt64, delayMilliseconds: UInt64, reason: String? = nil)
         case touch(lease: UInt64)
         /// Deletes the job in any state.
         case cancel
@@ -141,47 +141,43 @@ public struct QueueAPI {
 
     // MARK: - Operators
 
-    /// Makes up to `count` buried jobs ready, or delayed ones if none is buried. Returns how many.
-    nonisolated(nonsending) public func kick(_ queue: String, count: Int) async throws(CoterieError) -> Int {
-        var kick = SteppedKick(tube: queue, count: count)
-        while true {
-            switch kick.next {
-            case .look:
-                var buried: Int64 = 0
-                do { buried = try await client.query(.queue(queue))["current-jobs-buried"]?.intValue ?? 0 } catch {
-                    guard error.code == .notFound else { throw error }
-                }
-                kick.looked(isAnyBuried: buried > 0)
-            case .kick(let command):
-                guard case .kicked(let count) = try await send(command) else { throw .unexpectedAnswer(key) }
-                kick.kicked(count)
-            case .end: return kick.total
-            }
-        }
-    }
-
-    /// Makes the first `count` buried jobs ready, and returns how many. It names each job, because a kick of the queue
+    /// Makes up to `count` buried or delayed jobs ready, and returns how many. It names each job, because beanstalkd's kick
     /// takes delayed jobs once none is buried.
-    nonisolated(nonsending) public func retry(_ queue: String, count: Int) async throws(CoterieError) -> Int {
-        let list: JSONValue = try await client.query(.queueJobs(queue, state: .buried, limit: count))
-        let ids: [UInt64] = (list["jobs"]?.arrayValue ?? []).compactMap { $0["id"]?.intValue }.map { UInt64($0) }
-        // The commands are sent together, so that they share a log entry.
-        let results: [LoopFuture<Bool>] = ids.enumerated().map { [client, key] number, id in
-            LoopFuture(on: client.loop) { () throws(CoterieError) in
-                try await QueueAPI(client, key: key?.advanced(by: number)).send(.kickJob(id: id)) == .done
+    nonisolated(nonsending) public func kick(_ queue: String, count: Int, state: JobState = .buried)
+        async throws(CoterieError) -> Int
+    {
+        var (left, sent, total): (Int, Int, Int) = (count, 0, 0)
+        while left > 0 {
+            let list: JSONValue = try await client.query(
+                .queueJobs(queue, state: state, limit: min(left, SteppedKick.stepJobs)))
+            let ids: [UInt64] = (list["jobs"]?.arrayValue ?? []).compactMap { $0["id"]?.intValue }.map {
+                UInt64(clamping: $0)
             }
+            // The commands are sent together, so that they share a log entry.
+            let results: [LoopFuture<Bool>] = zip(sent..., ids).map { [client, key] number, id in
+                LoopFuture(on: client.loop) { () throws(CoterieError) in
+                    try await QueueAPI(client, key: key?.advanced(by: number)).send(.kickJob(id: id)) == .done
+                }
+            }
+            for result in results where try await result.value() { total += 1 }
+            sent += ids.count
+            // Jobs that fail again meanwhile must not keep the loop going.
+            left = ids.isEmpty ? 0 : min(left, Int(list["total"]?.intValue ?? 0)) - ids.count
         }
-        var total: Int = 0
-        for result in results where try await result.value() { total += 1 }
         return total
     }
 
-    /// Makes this job of the queue ready. Throws unless it is buried.
-    nonisolated(nonsending) public func retry(_ queue: String, job id: UInt64) async throws(CoterieError) {
+    /// Makes this job of the queue ready. Throws unless it is in that state.
+    nonisolated(nonsending) public func kick(_ queue: String, job id: UInt64, state: JobState = .buried)
+        async throws(CoterieError)
+    {
         let job: JSONValue = try await client.query(.jobStatistics(id))
         guard job["tube"]?.stringValue == queue else { throw CoterieError(.notFound, "\(queue) has no job \(id)") }
-        guard job["state"] == "buried", try await send(.kickJob(id: id)) == .done else {
-            throw CoterieError(.conflict, "job \(id) is not buried", hint: "only a buried job can be retried")
+        guard job["state"]?.stringValue == state.name, try await send(.kickJob(id: id)) == .done else {
+            throw CoterieError(
+                .conflict, "job \(id) is not \(state.name)",
+                hint: state == .buried && job["state"] == "delayed"
+                    ? "it is delayed; `coterie queue kick --delayed` ends a delay" : nil)
         }
     }
 
@@ -228,7 +224,11 @@ public struct QueueAPI {
         case .fail(let lease, let reason, let standardError, let delay):
             let failure: JobFailure = JobFailure(exitCode: nil, reason: reason, standardError: standardError)
             return .fail(id: id, lease: lease, failure, delayMilliseconds: delay)
-        case .giveBack(let lease, let delay): return .giveBack(id: id, lease: lease, delayMilliseconds: delay)
+        case .giveBack(let lease, let delay, let reason):
+            guard let reason, try await client.usableLevel() >= FeatureLevel.finishedJobs else {
+                return .giveBack(id: id, lease: lease, delayMilliseconds: delay)
+            }
+            return .interrupt(id: id, lease: lease, JobFailure(exitCode: nil, reason: reason), delayMilliseconds: delay)
         case .touch(let lease): return .touch(id: id, lease: lease)
         case .cancel: return .cancel(id: id)
         }
@@ -252,6 +252,13 @@ public struct QueueAPI {
         }
         if case .refused(let code, let message) = result { throw CoterieError(code, message) }
         return result
+    }
+}
+
+extension ClusterClient {
+    /// The feature level whose commands the cluster takes.
+    nonisolated(nonsending) func usableLevel() async throws(CoterieError) -> Int {
+        Int(clamping: try await query(.version)["usableFeatureLevel"]?.intValue ?? 0)
     }
 }
 

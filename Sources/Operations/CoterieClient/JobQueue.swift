@@ -135,11 +135,11 @@ public struct JobQueue: Sendable {
     /// Deletes a job in any state. Its worker finds out when it renews the reservation.
     public func cancel(_ id: UInt64) async throws { try await cluster.perform(.cancel, on: id) }
 
-    /// Makes up to `count` buried jobs ready again, or delayed ones if none is buried.
+    /// Makes up to `count` buried jobs ready again. With `delayed`, it ends the delays of that many jobs instead.
     /// - Returns: how many.
     @discardableResult
-    public func kick(_ count: Int) async throws -> Int {
-        try await cluster.run { try await $0.queues.kick(name, count: count) }
+    public func kick(_ count: Int, delayed: Bool = false) async throws -> Int {
+        try await cluster.run { try await $0.queues.kick(name, count: count, state: delayed ? .delayed : .buried) }
     }
 
     /// Deletes a job that is not reserved.

@@ -51,6 +51,12 @@ public final class ClusterAccess: LeaseService, QueueService {
         }
     }
 
+    public func hasBackoff(in tube: String, done: @escaping (Result<Bool, CoterieError>) -> Void) {
+        client.query(.queueSettings(tube)) {
+            done($0.map { $0["settings"]?["backoffMilliseconds"]?.intValue ?? 0 > 0 })
+        }
+    }
+
     public func featureLevel(done: @escaping (Result<Int, CoterieError>) -> Void) {
         client.query(.version) { done($0.map { Int(clamping: $0["usableFeatureLevel"]?.intValue ?? 0) }) }
     }

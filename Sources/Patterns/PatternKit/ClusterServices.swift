@@ -18,6 +18,8 @@ public protocol QueueService: AnyObject {
     func endWait() -> Bool
     /// How many jobs of the tube are ready or delayed.
     func waitingJobs(in tube: String, done: @escaping (Result<Int, CoterieError>) -> Void)
+    /// Whether the tube has the setting `backoff`.
+    func hasBackoff(in tube: String, done: @escaping (Result<Bool, CoterieError>) -> Void)
     /// The feature level whose commands the queues take.
     func featureLevel(done: @escaping (Result<Int, CoterieError>) -> Void)
 }

@@ -41,6 +41,8 @@ final class JobRun {
     private var isLost = false
     /// The worker ended the command for reasons of its own, so the item is given back.
     private var isEnded = false
+    /// That happened because the worker stops.
+    private var isCut: Bool = false
     private var isOverTime = false
     private var backOff = BackOff(first: .milliseconds(100), longest: .seconds(5))
 
@@ -147,7 +149,7 @@ final class JobRun {
     func hasten() {
         guard stage == .running else { return }
         if isEnded || isOverTime { return sendKill() }
-        isEnded = true
+        (isEnded, isCut) = (true, true)
         terminate()
     }
 
@@ -182,6 +184,7 @@ final class JobRun {
                 exit.result.isEmpty
                     ? .delete(id: job.id, lease: job.lease)
                     : .complete(id: job.id, lease: job.lease, result: exit.result), .delete)
+        case _ where isCut: return interrupt()
         case _ where isEnded, .untouched: return giveBack()
         case nil where exit.code == 126 || exit.code == 127: return couldNotStart(failure(ending), isCertain: false)
         case .misconfigured(let reason): return couldNotStart(failure(reason), isCertain: true)
@@ -223,17 +226,54 @@ final class JobRun {
     /// Returns a job that has not started. That is no outcome, so it is neither counted nor logged.
     func giveBackUnstarted() { tell(.giveBack(id: job.id, lease: job.lease, delayMilliseconds: 0), nil) }
 
+    /// Returns a job whose command was cut short, with a record that costs it no attempt.
+    private func interrupt() {
+        let ran: TimeSpan = .seconds((worker.loop.now - launchedAt).milliseconds / 1_000)
+        let record: JobFailure = JobFailure(
+            exitCode: nil, reason: "it was cut after \(ran), because its worker was stopped")
+        worker.report("worker: item \(job.id): \(record.reason)")
+        beginReport()
+        worker.service.featureLevel { [weak self, job] level in
+            let command: QueueCommand =
+                (try? level.get()) ?? 0 >= FeatureLevel.finishedJobs
+                ? .interrupt(id: job.id, lease: job.lease, record, delayMilliseconds: 0)
+                : .giveBack(id: job.id, lease: job.lease, delayMilliseconds: 0)
+            self?.tell(command, .release)
+        }
+    }
+
     private func fail(_ failure: JobFailure, _ verdict: WorkerOptions.Verdict) {
         worker.report("worker: item \(job.id): \(failure.reason): \(verdict)")
         let delay = verdict == .bury ? nil : UInt64(clamping: worker.options.delay(reserves: job.reserves).milliseconds)
-        tell(.fail(id: job.id, lease: job.lease, failure, delayMilliseconds: delay), verdict)
+        guard delay != nil, worker.options.firstDelay == nil else {
+            return tell(.fail(id: job.id, lease: job.lease, failure, delayMilliseconds: delay), verdict)
+        }
+        beginReport()
+        release(failure, otherwiseAfter: delay)
+    }
+
+    /// A release without a delay gets the queue's own `backoff`.
+    private func release(_ failure: JobFailure, otherwiseAfter delay: UInt64?) {
+        worker.service.hasBackoff(in: job.tube) { [weak self] result in
+            guard let self else { return }
+            if case .failure(let error) = result, error.code != .notFound {
+                return retry(after: error, .release) { $0.release(failure, otherwiseAfter: delay) }
+            }
+            tell(
+                .fail(id: job.id, lease: job.lease, failure, delayMilliseconds: result == .success(true) ? 0 : delay),
+                .release)
+        }
+    }
+
+    private func beginReport() {
+        stage = .reporting
+        timer.stop()
     }
 
     /// Reports the job's outcome to the queue. The worker reserves the next job at once, so that the outcome and the
     /// reserve request share one entry of the replicated log.
     private func tell(_ command: QueueCommand, _ verdict: WorkerOptions.Verdict?) {
-        stage = .reporting
-        timer.stop()
+        beginReport()
         if isAhead, verdict == nil || verdict == .delete {
             worker.outcomes.add(command) { [weak self] result in
                 if let result { self?.answered(result, verdict) } else { self?.send(command, verdict) }
@@ -250,13 +290,15 @@ final class JobRun {
             guard let self else { return }
             switch result {
             case .success(let answer): answered(answer, verdict)
-            case .failure(let error):
-                worker.report("worker: item \(job.id): cannot \(verdict ?? .release): \(error); tried again")
-                timer.start(after: backOff.next(using: &worker.generator)) { [weak self] in
-                    self?.send(command, verdict)
-                }
+            case .failure(let error): retry(after: error, verdict) { $0.send(command, verdict) }
             }
         }
+    }
+
+    private func retry(after error: CoterieError, _ verdict: WorkerOptions.Verdict?, _ step: @escaping (JobRun) -> Void)
+    {
+        worker.report("worker: item \(job.id): cannot \(verdict ?? .release): \(error); tried again")
+        timer.start(after: backOff.next(using: &worker.generator)) { [weak self] in self.map(step) }
     }
 
     private func answered(_ result: QueueResult, _ verdict: WorkerOptions.Verdict?) {

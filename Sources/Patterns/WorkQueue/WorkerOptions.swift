@@ -31,7 +31,8 @@ public struct WorkerOptions: Sendable {
     public var stopsWhenEmpty = false
     public var node: String = ProgramIdentity.current.node ?? ProgramIdentity.current.name
     /// The delay of an item after its first failure. It doubles with each further failure, up to `longestDelay`.
-    public var firstDelay: TimeSpan = .seconds(1)
+    /// If nil, the queue's `backoff` applies, or else a second.
+    public var firstDelay: TimeSpan?
     public var longestDelay: TimeSpan = .seconds(300)
     /// How long running commands may continue when the worker stops. Commands that are still running then are ended,
     /// and their items released.
@@ -63,6 +64,6 @@ public struct WorkerOptions: Sendable {
 
     /// The delay of a failed item that has been reserved `reserves` times.
     func delay(reserves: UInt32) -> TimeSpan {
-        BackOff(first: firstDelay, longest: longestDelay).delay(afterFailures: Int(reserves) - 1)
+        BackOff(first: firstDelay ?? .seconds(1), longest: longestDelay).delay(afterFailures: Int(reserves) - 1)
     }
 }

@@ -18,7 +18,7 @@ struct WorkerFlags: ParsableArguments {
     @Flag(help: "Take a job only if the tubes named before its own have none ready.") var strictOrder: Bool = false
     @Option(
         help: ArgumentHelp(
-            "How long a job waits after its first failure; doubles with each further one (default 1s).",
+            "How long a job waits after its first failure; doubles with each further one (default: the tube's backoff, or 1s).",
             valueName: "duration"),
         transform: parseDuration)
     var backoff: TimeSpan?

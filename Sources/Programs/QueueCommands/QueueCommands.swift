@@ -194,21 +194,26 @@ struct QueueTouch: ParsableCommand {
 
 struct QueueKick: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "kick", abstract: "Make buried jobs ready again; if there are none, delayed ones.",
-        discussion: "coterie queue kick jobs 10")
+        commandName: "kick", abstract: "Make buried jobs ready again.",
+        discussion: "coterie queue kick jobs\ncoterie queue kick jobs --id 12\ncoterie queue kick jobs 10 --delayed")
     @Argument(help: "The tube.") var tube: String
-    @Argument(help: "Maximum number of jobs.") var count: Int = 1
+    @Argument(help: "Maximum number of jobs (default: all).") var count: Int?
+    @Option(help: "Only this job; may be repeated.") var id: [UInt64] = []
+    @Flag(help: "Take delayed jobs instead, which then run early.") var delayed: Bool = false
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
         try checkTube(tube)
-        guard count > 0, count <= Int(UInt32.max) else {
+        if let count, count <= 0 || count > Int(UInt32.max) {
             throw CoterieError(.badInput, "kick \(count): a positive number is needed")
         }
-        let tube = tube
-        let count = count
+        guard count == nil || id.isEmpty else { throw CoterieError(.badInput, "kick: either a number of jobs or --id") }
+        let (tube, count, ids): (String, Int, [UInt64]) = (tube, count ?? .max, Set(id).sorted())
+        let state: JobState = delayed ? .delayed : .buried
         try Invocation.withClient { client in
-            let total: Int = try await QueueAPI(client).kick(tube, count: count)
+            for id in ids { try await QueueAPI(client).kick(tube, job: id, state: state) }
+            let total: Int = ids.isEmpty ? try await QueueAPI(client).kick(tube, count: count, state: state) : ids.count
+            if total == 0 { writeError("coterie: \(tube) has no \(state.name) job") }
             Invocation.show(["kicked": JSONValue(total)]) { _ in "kicked \(total)\n" }
         }
     }

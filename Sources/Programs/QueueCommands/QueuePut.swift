@@ -30,7 +30,8 @@ struct QueuePut: ParsableCommand {
     @Option(help: "How long until it is ready.", transform: parseDuration) var delay: TimeSpan = .zero
     @Option(help: "Time to run: how long a reservation lasts.", transform: parsePositiveDuration) var ttr: TimeSpan =
         .seconds(60)
-    @Option(help: "While a job with this key exists in the tube, it is not put again.") var dedupeKey: String?
+    @Option(help: "While the tube has a job with this key that is not buried, it is not put again.") var dedupeKey:
+        String?
     @Option(help: "The same as --dedupe-key. For a credential, use --key-file.") var key: String?
     @Flag(help: "Each line is a job.") var lines = false
     @Flag(help: "Keep the job's outcome for an hour, for `queue result`.") var keepResult = false

@@ -13,7 +13,8 @@ public struct NewJob: Sendable, Hashable {
     /// In a decoded command, a slice of the buffer that was decoded.
     public var body: ArraySlice<UInt8>
     /// Deduplication key. A second put with the same key adds nothing and returns the first job's id. That holds while
-    /// the first job exists, and also until the tube's `dedupe-window` has passed since the first put.
+    /// the first job exists, and also until the tube's `dedupe-window` has passed since the first put, but not while
+    /// that job is buried.
     public var key: String?
 
     public init(
@@ -81,11 +82,14 @@ public enum QueueCommand: Sendable, Hashable {
     /// Like ``reserve(tubes:holder:count:)``, for jobs that the worker may never start: see `QueueMachine+Ahead.swift`.
     /// It never waits.
     case reserveAhead(tubes: [String], holder: UInt64, count: Int)
+    /// Like ``giveBack(id:lease:delayMilliseconds:)``, for a job that its worker has cut short, and records that.
+    indirect case interrupt(id: UInt64, lease: UInt64, JobFailure, delayMilliseconds: UInt64)
 
     /// The lowest feature level at which the log may contain this command; 0 if every cluster takes it.
     public var neededLevel: Int {
         switch self {
         case .reserveAhead: FeatureLevel.jobsAhead
+        case .interrupt: FeatureLevel.finishedJobs
         case .pipeline(let commands): commands.reduce(0) { max($0, $1.neededLevel) }
         default: 0
         }
@@ -93,7 +97,7 @@ public enum QueueCommand: Sendable, Hashable {
 
     public var needsLevel2: Bool {
         switch self {
-        case .pipeline, .putAwaited, .complete, .fail, .giveBack, .cancel, .reserveAhead: true
+        case .pipeline, .putAwaited, .complete, .fail, .giveBack, .cancel, .reserveAhead, .interrupt: true
         case .put, .reserve, .reserveJob, .delete, .release, .bury, .touch, .kick, .kickJob, .pause, .purge, .setTube,
             .releaseHolder:
             false
@@ -260,6 +264,12 @@ extension QueueCommand {
         case .cancel(let id):
             writer.u8(19)
             writer.varint(id)
+        case .interrupt(let id, let lease, let failure, let delay):
+            writer.u8(21)
+            writer.varint(id)
+            writer.varint(lease)
+            failure.encode(into: &writer)
+            writer.varint(delay)
         }
     }
 
@@ -327,6 +337,10 @@ extension QueueCommand {
         case 19: self = .cancel(id: try reader.varint())
         case 20:
             self = .reserveAhead(tubes: try reader.tubes(), holder: try reader.varint(), count: try reader.quantity())
+        case 21:
+            self = .interrupt(
+                id: try reader.varint(), lease: try reader.varint(), try JobFailure(decoding: &reader),
+                delayMilliseconds: try reader.varint())
         default: throw .invalid(at: at, what: "queue command")
         }
     }

@@ -103,6 +103,11 @@ extension QueueMachine {
         tubeIndex[tube].flatMap { tubeTable[$0] }.map { $0.ready.count + $0.reserved } ?? 0
     }
 
+    /// How many jobs of a tube have ever been deleted.
+    public func deletedJobs(in tube: String) -> UInt64 { tubeIndex[tube].flatMap { tubeTable[$0]?.deletes } ?? 0 }
+
+    public func jobs(heldBy holder: UInt64) -> Set<UInt64> { holders[holder] ?? [] }
+
     // MARK: Jobs and tubes
 
     public func job(_ id: UInt64, now: UInt64 = 0) -> JobView? { slot(of: id).map { view($0, now: now) } }

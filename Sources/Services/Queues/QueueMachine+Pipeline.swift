@@ -34,7 +34,7 @@ extension QueueMachine {
         case .complete(let id, let lease, _), .giveBack(let id, let lease, _):
             slot(of: id).map { store[$0].isAhead && leases[$0]?.token == lease } ?? false
         case .reserveJob, .kick, .kickJob, .pause, .purge, .setTube, .releaseHolder, .pipeline, .putAwaited, .fail,
-            .cancel, .reserveAhead:
+            .cancel, .reserveAhead, .interrupt:
             false
         }
     }

@@ -84,6 +84,8 @@ public struct QueueMachine: Sendable {
     public internal(set) var wallTime: UInt64 = 0
     /// Whether the rules of feature level 2 apply.
     public internal(set) var isAtLevel2 = false
+    /// Whether a put takes the key of a buried job. It follows the level of each command, so snapshots do not store it.
+    private var freesBuriedKeys: Bool = false
     /// The last lease token that was issued. Used from feature level 2 on.
     var lastToken: UInt64 = 0
     public internal(set) var totals = Totals()
@@ -143,10 +145,13 @@ public struct QueueMachine: Sendable {
     ///
     /// `payload` is the buffer that the command was decoded from, if the caller keeps it in memory anyway. Job bodies
     /// then refer to that buffer instead of being copied.
-    public mutating func apply(_ command: QueueCommand, index: UInt64, now: UInt64, payload: [UInt8]? = nil)
+    public mutating func apply(
+        _ command: QueueCommand, index: UInt64, now: UInt64, payload: [UInt8]? = nil, level: Int = 0
+    )
         -> QueueResult
     {
         expire(now: now)
+        freesBuriedKeys = level >= FeatureLevel.buriedKeys
         guard isAtLevel2 || !command.needsLevel2 else {
             return .refused(.conflict, "this needs feature level \(FeatureLevel.queueOutcomes)")
         }
@@ -180,6 +185,10 @@ public struct QueueMachine: Sendable {
         case .giveBack(let id, let lease, let delay):
             return giveBack(id, lease: lease, delay: min(delay, QueueLimits.milliseconds))
         case .cancel(let id): return cancel(id)
+        case .interrupt(let id, let lease, let failure, let delay):
+            let result: QueueResult = giveBack(id, lease: lease, delay: min(delay, QueueLimits.milliseconds))
+            if result == .done { failures.set(failure, for: id, at: realTime) }
+            return result
         }
     }
 
@@ -199,8 +208,11 @@ public struct QueueMachine: Sendable {
                 recentTube = (job.tube, tube)
             }
             if let key = job.key, let taken = taken(key, in: tube) {
-                inserted.append(InsertedJob(id: taken.id, isDuplicate: true))
-                continue
+                guard let buried = yieldingJob(taken) else {
+                    inserted.append(InsertedJob(id: taken.id, isDuplicate: true))
+                    continue
+                }
+                (store[buried].hasKey, keyOfJob[buried]) = (false, nil)
             }
             let id = nextID
             nextID += 1
@@ -224,6 +236,11 @@ public struct QueueMachine: Sendable {
             inserted.append(InsertedJob(id: id))
         }
         return .inserted(inserted)
+    }
+
+    /// The job that has taken a key, if it gives that up. A buried job does no work, so the put would be lost.
+    private func yieldingJob(_ taken: Tube.TakenKey) -> JobStore.Slot? {
+        slot(of: taken.id).flatMap { freesBuriedKeys && store[$0].state == .buried ? $0 : nil }
     }
 
     private mutating func putAwaited(_ job: NewJob, _ payload: [UInt8]?) -> QueueResult {
@@ -272,7 +289,7 @@ public struct QueueMachine: Sendable {
             }
             guard settings.maxJobs > 0 || settings.maxBytes > 0 || tube == nil else { continue }
             if let key = job.key {
-                let isTaken = index.map { taken(key, in: $0) != nil } ?? false
+                let isTaken = index.flatMap { taken(key, in: $0) }.map { yieldingJob($0) == nil } ?? false
                 if isTaken || added[job.tube]?.keys.contains(key) == true { continue }
                 added[job.tube, default: (0, 0, [])].keys.insert(key)
             }

@@ -139,6 +139,9 @@ private struct Facts: AccessFacts {
             add("take", name, .complete(id: id, lease: 7, result: []))
             add("take", name, .fail(id: id, lease: 7, JobFailure(exitCode: 1, reason: ""), delayMilliseconds: nil))
             add("take", name, .giveBack(id: id, lease: 7, delayMilliseconds: 0))
+            add(
+                "take", name,
+                .interrupt(id: id, lease: 7, JobFailure(exitCode: nil, reason: "cut"), delayMilliseconds: 0))
             add("manage", name, .setTube(name: name, settings: [:]))
             let path = name.replacing("/", with: "%2F")
             add("count", name, path: "queues/\(path)")

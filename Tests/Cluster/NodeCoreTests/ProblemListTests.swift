@@ -282,7 +282,7 @@ private struct World {
             exitCode: 65, reason: "ended with 65", standardError: Array("first\ncard 4111\n\n".utf8))
         world.queue(.fail(id: job.id, lease: job.lease, failure, delayMilliseconds: nil))
         #expect(world.items.map { $0["lastError"] } == ["ended with 65: card 4111"])
-        #expect(world.items.first?["command"] == "coterie queue kick 'a$(b);c' 1")
+        #expect(world.items.first?["command"] == "coterie queue kick 'a$(b);c'")
         let seen = world.document { $0.permission == .claim(.queue("a$(b);c", .stats)) }
         #expect(seen["items"]?.arrayValue?.map { $0["lastError"] } == ["ended with 65"])
         #expect(world.document { _ in false } == ["total": 0, "items": [], "notices": ["total": 0, "items": []]])

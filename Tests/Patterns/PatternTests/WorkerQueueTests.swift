@@ -43,6 +43,10 @@ struct WorkerQueueTests {
 
         func endWait() -> Bool { false }
 
+        func hasBackoff(in tube: String, done: @escaping (Result<Bool, CoterieError>) -> Void) {
+            loop.beforeWaiting { done(.success(false)) }
+        }
+
         func featureLevel(done: @escaping (Result<Int, CoterieError>) -> Void) {
             loop.beforeWaiting { done(.success(FeatureLevel.highest)) }
         }

@@ -32,6 +32,10 @@ struct WorkerTests {
 
         func endWait() -> Bool { false }
 
+        func hasBackoff(in tube: String, done: @escaping (Result<Bool, CoterieError>) -> Void) {
+            loop.beforeWaiting { done(.success(false)) }
+        }
+
         func featureLevel(done: @escaping (Result<Int, CoterieError>) -> Void) {
             loop.beforeWaiting { done(.success(FeatureLevel.highest)) }
         }
@@ -79,6 +83,7 @@ struct WorkerTests {
             case .delete(let id, let lease): end(id, lease ?? 0, "delete")
             case .fail(let id, let lease, _, let delay): end(id, lease, delay.map { "release after \($0)" } ?? "bury")
             case .giveBack(let id, let lease, let delay): end(id, lease, "give back after \(delay)")
+            case .interrupt(let id, let lease, _, let delay): end(id, lease, "cut, give back after \(delay)")
             case .touch:
                 touches += 1
                 let answer = losesLeases ? QueueResult.leaseExpired : .done

@@ -253,7 +253,8 @@ struct NaiveQueue {
             }
             return .done
         // These are the rules below feature level 2.
-        case .pipeline, .putAwaited, .complete, .fail, .giveBack, .cancel, .reserveAhead: return .refused(.failed, "")
+        case .pipeline, .putAwaited, .complete, .fail, .giveBack, .cancel, .reserveAhead, .interrupt:
+            return .refused(.failed, "")
         }
     }
 }

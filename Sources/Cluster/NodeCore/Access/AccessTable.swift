@@ -327,7 +327,7 @@ public enum AccessTable {
         case .reserve(let tubes, _, _), .reserveAhead(let tubes, _, _): return queues(tubes, .work)
         case .reserveJob(let id, _), .delete(let id, _), .release(let id, _, _, _), .bury(let id, _, _),
             .touch(let id, _), .kickJob(let id), .complete(let id, _, _), .fail(let id, _, _, _),
-            .giveBack(let id, _, _):
+            .giveBack(let id, _, _), .interrupt(let id, _, _, _):
             return job(id, .work, facts)
         case .cancel(let id): return job(id, .manage, facts)
         case .putAwaited(let job): return queues([job.tube], .put)

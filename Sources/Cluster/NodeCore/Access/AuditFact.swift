@@ -139,7 +139,7 @@ public struct AuditFact: Hashable, Sendable {
         case .putAwaited(let job): ("queue.put", job.tube, true)
         case .complete: ("queue.delete", "", true)
         case .fail(_, _, _, let delay): (delay == nil ? "queue.bury" : "queue.release", "", true)
-        case .giveBack: ("queue.release", "", true)
+        case .giveBack, .interrupt: ("queue.release", "", true)
         case .cancel: ("queue.cancel", "", true)
         }
     }

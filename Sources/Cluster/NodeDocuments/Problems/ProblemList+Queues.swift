@@ -113,7 +113,7 @@ extension ProblemList {
             problems.append(
                 problem(
                     .buriedJobs, counted(tube.buried, "buried job"), since: job.since, job: job,
-                    "correct the cause, then try them again", ["kick", tube.name, "\(tube.buried)"]))
+                    "correct the cause, then try them again", ["kick", tube.name]))
         }
         return problems
     }

@@ -151,9 +151,9 @@ extension Call {
         let priority: UInt32 = UInt32(job.number("priority") ?? 1_024)
         let delay: UInt64 = job.number("delayMilliseconds") ?? 0
         let action: String? = job.string("action")
-        if let failure = job["failure"] {
+        if let failure = job["failure"], action != "giveBack" {
             guard action == "release" || action == "bury", job["priority"] == nil else {
-                throw CoterieError(.badInput, "a failure needs the action release or bury, and no priority")
+                throw CoterieError(.badInput, "a failure needs the action release, bury or giveBack, and no priority")
             }
             return .fail(
                 lease: lease, reason: failure.string("reason") ?? "",
@@ -164,7 +164,7 @@ extension Call {
         case "release": .release(lease: lease, priority: priority, delayMilliseconds: delay)
         case "bury": .bury(lease: lease, priority: priority)
         case "touch": .touch(lease: lease)
-        case "giveBack": .giveBack(lease: lease, delayMilliseconds: delay)
+        case "giveBack": .giveBack(lease: lease, delayMilliseconds: delay, reason: job["failure"]?.string("reason"))
         default: .delete(lease: lease)
         }
     }
@@ -180,9 +180,9 @@ extension Call {
         let queues: QueueAPI = QueueAPI(client, key: key)
         switch (body.number("id"), body.count("count")) {
         case (let id?, nil):
-            try await queues.retry(name, job: id)
+            try await queues.kick(name, job: id)
             return ["retried": 1]
-        case (nil, let count?): return ["retried": JSONValue(try await queues.retry(name, count: count))]
+        case (nil, let count?): return ["retried": JSONValue(try await queues.kick(name, count: count))]
         default: throw CoterieError(.badInput, "give either id or count")
         }
     }

@@ -101,8 +101,12 @@ class Reservation:
 
     def _give_back(self, delay: float = 0) -> None:
         """Returns the job without counting an attempt. The worker is leaving it, so a problem is only logged."""
+        fields: dict[str, object] = {"action": "giveBack", "delayMilliseconds": milliseconds(delay)}
+        # Only a job whose `with` block has begun has a lease.
+        if self._lease:
+            fields["failure"] = {"reason": f"it was cut after {now() - self._received:.0f}s, because its worker was stopped"}
         try:
-            self._end({"action": "giveBack", "delayMilliseconds": milliseconds(delay)}, timeout=_GIVE_BACK_SECONDS)
+            self._end(fields, timeout=_GIVE_BACK_SECONDS)
         except LeaseLost:
             pass  # The queue has taken the job back by itself.
         except (CoterieError, RuntimeError) as problem:
@@ -132,7 +136,7 @@ class Reservation:
         plain: dict[str, object] = {name: value for name, value in fields.items() if name != "failure"}
         plain |= {"priority": self._job["priority"]} | ({"action": "release"} if fields["action"] == "giveBack" else {})
         answer: dict[str, Any] = self._send(plain, False, timeout)
-        if "failure" in fields:
+        if "failure" in fields and fields["action"] != "giveBack":
             log.warning("coterie: the exception was not stored with job %d, because %s runs 0.7.0", self.id, self._transport.url)
         if self._ahead:
             self._ahead.close()
