@@ -206,19 +206,22 @@ def test_a_bad_setting_does_not_cost_the_newest_release(client, kind):
     def release(version):
         source = {"configMapRef" if kind == "ConfigMap" else "secretRef": {"name": "site"}}
         application = container("app", "sh", "-ec", f"echo release-{version}; [ $MODE != hunter2 ]; exec sleep 999", envFrom=[source])
-        return with_spec(workload("Deployment", "web", 2, application), progressDeadlineSeconds=8)
+        return with_spec(workload("Deployment", "web", 2, application), minReadySeconds=1, progressDeadlineSeconds=8)
 
     roll_out(client, settings("good"), release(1))
     roll_out(client, settings("good"), release(2))
     failure = apply(client, settings("hunter2"))
-    assert failure.returncode == 1 and f"corrected {kind} site" in failure.stderr and "rollout undo" not in failure.stderr, failure.stderr
-    refusal = client.attempt("rollout", "undo", "deployment/web")
-    assert refusal.returncode != 0 and f"{kind} site" in refusal.stderr, refusal
     assert changes(client)[0]["fields"] == [f"{kind} site: MODE"]
     assert "hunter2" not in json.dumps(changes(client)) + client.run("events") + client.run("status")
-    roll_out(client, settings("better"))
+    if kind == "ConfigMap":
+        follow_advice(client, failure, "deployment")
+        assert client.json("get", "configmap", "site")["data"] == {"MODE": "good"}
+    else:
+        assert failure.returncode == 1 and "corrected Secret site" in failure.stderr and "rollout undo" not in failure.stderr, failure.stderr
+        refusal = client.attempt("rollout", "undo", "deployment/web")
+        assert refusal.returncode != 0 and "Secret site" in refusal.stderr, refusal
+        roll_out(client, settings("better"))
     assert set(having(client, "release-2")) == set(pods(client)) == {"web-0", "web-1"}
-    client.run("rollout", "undo", "deployment/web")
 
 
 def test_a_pod_that_fails_its_probe_after_an_update_loses_its_connections(new_cluster):
@@ -257,7 +260,8 @@ def test_a_pod_that_fails_its_probe_after_an_update_loses_its_connections(new_cl
 def test_a_worker_finishes_its_job_before_its_ambassador_is_replaced(new_cluster):
     def workers(retries):
         script = "redis-cli -e blpop go 0 > $WORK_RESULT_FILE"
-        return pattern("WorkQueue", container("worker", "sh", "-ec", script), [ambassador(retries=retries)], workers=1, maxAttempts=1)
+        return pattern("WorkQueue", container("worker", "sh", "-ec", script), [ambassador(retries=retries)], workers=1, maxAttempts=1,
+                       minReadySeconds=0)
 
     def redis(*words):
         return client.run("exec", "db-0", "--", "redis-cli", *words)
@@ -286,7 +290,7 @@ def test_a_changed_log_sidecar_continues_where_it_was(client, tmp_path, image):
         if image != "localhost/host":
             sidecar["securityContext"] = {"runAsUser": 1000, "readOnlyRootFilesystem": True}
         application = container("app", "sh", "-c", "seq -f line-%g 1000; until [ -e /data/end ]; do sleep 0.1; done; echo last; exec sleep 999")
-        return workload("StatefulSet", "web", 1, application, [sidecar])
+        return with_spec(workload("StatefulSet", "web", 1, application, [sidecar]), minReadySeconds=0)
 
     def received(text):
         return client.run("logs", "sink-0").count(text)
@@ -307,7 +311,7 @@ def test_a_lone_replica_serves_while_its_second_container_is_replaced(client):
     def store(version):
         thing = workload("StatefulSet", "web", 1, container("app", "/usr/bin/python3", "-m", "http.server", "8080"))
         thing["spec"]["template"]["spec"]["containers"].append(container("exporter", "sleep", f"99{version}"))
-        return thing
+        return with_spec(thing, minReadySeconds=0)
 
     roll_out(client, store(1), manifest("Service", "web", spec={"type": "NodePort", "selector": {"app": "web"}, "ports": [{"port": 8080, "nodePort": NODE_PORT}]}))
     with flawless_load():

@@ -1,171 +1,247 @@
-// Tells the cluster when all queue jobs of a pod have failed, so that the pod does not count for its rollout. The node
-// sees the pod's queue commands, so this works for any worker, not only Coterie's own.
+// Compares the queue jobs of the new pods in a rollout with those of the old ones. The node sees a pod's queue commands, so
+// this works for any worker, not only Coterie's own.
+//
+// An old pod's node reports while its jobs fail. Meanwhile the failures of new pods say nothing: the input is bad, or
+// something that both need is down. Otherwise a new pod that has only failed does not count while its queue has further
+// jobs. After a streak of failures it leaves those to the old pods, and it is at fault once they have finished one.
 import Model
 import Queues
 import Scheduling
 
 /// The outcomes of the jobs of this node's pods, since each pod got its present containers.
 struct JobOutcomes: Sendable {
-    /// With this many different jobs failed and none finished, the pod is at fault until one succeeds. Fewer may be bad
-    /// input, so they count only for `memory`.
+    /// Fewer different jobs than this may all be bad input, which no old pod gets to see if they are buried.
     private static let streak: Int = 3
-    private static let memory: TimeSpan = .seconds(5)
-    /// Jobs that had failed in other pods before are likely bad input, unless there are more than this. Then an earlier bad
-    /// release may have failed the whole backlog once.
-    private static let retryLimit: Int = 20
-    /// A pod that is at fault rests after each failure, twice as long each time, up to this. A program that fails at once
-    /// would otherwise take the whole backlog from the sound pods, and use up the jobs' attempts.
+    /// After such a streak, a pod rests after each failure, twice as long each time, up to this. A program that fails at once would
+    /// otherwise take the whole backlog from the sound pods, and use up the jobs' attempts.
     private static let longestRest: TimeSpan = .seconds(300)
-
     /// How many leases of a pod are followed. The newest stay, because others may have finished the older jobs.
     private static let leaseLimit: Int = 64
+
+    /// What speaks against a new pod.
+    private struct Doubt: Sendable {
+        var failed: Set<UInt64> = []
+        /// This also counts a job that has failed again. Only a rest lets an old pod try that job.
+        var failures: Int = 0
+        /// Why the first job failed.
+        var reason: String = "earlier jobs of this release have failed, and none has succeeded since"
+        /// By the queues of those jobs: how many jobs had been finished there at the first failure.
+        var finishedBefore: [String: UInt64] = [:]
+        /// How many jobs others had finished since, at the latest failure.
+        var lead: UInt64 = 0
+        /// The pod has failed again after a rest in which others finished jobs. Later bad input does not excuse that.
+        var isConfirmed: Bool = false
+        var restsUntil: MonotonicTime = .zero
+        var rest: TimeSpan = .zero
+
+        var hasStreak: Bool { isConfirmed || failures >= JobOutcomes.streak }
+
+        func finishedByOthers(_ queues: QueueMachine) -> UInt64 {
+            finishedBefore.reduce(0) { $0 + max(queues.deletedJobs(in: $1.key), $1.value) - $1.value }
+        }
+
+        func isFault(_ queues: QueueMachine) -> Bool {
+            isConfirmed || failed.count == JobOutcomes.streak && finishedByOthers(queues) > 0
+        }
+        func hasFurtherJobs(_ queues: QueueMachine) -> Bool {
+            finishedBefore.keys.contains { queues.openJobs(in: $0) > 0 }
+        }
+    }
 
     private struct Pod: Sendable {
         /// The last report, as the pod's driver made it.
         var report: PodReport
-        /// Whether the pod needs a success to count.
-        var isAtFault: Bool
-        var hasSucceeded: Bool = false
-        /// The leases of the pod's jobs, by their ids, until it has had a success.
+        var side: RolloutSide = .uninvolved
+        /// The leases of the pod's jobs, by their ids, while its outcomes matter.
         var held: [UInt64: UInt64] = [:]
-        var failed: Set<UInt64> = []
-        /// The first jobs that had failed before this pod got them.
-        var retried: Set<UInt64> = []
-        var failedAt: MonotonicTime = .zero
-        var rest: TimeSpan = .zero
-        /// Why the first job failed.
-        var reason: String = "earlier jobs of this release have failed, and none has succeeded since"
-        /// Whether the last report that the cluster got has the notice.
-        var isTold: Bool = false
+        /// Nil once a job has succeeded.
+        var doubt: Doubt? = Doubt()
+        /// An old pod's latest failures less its successes. The narrow range lets two jobs change the sign.
+        var balance: Int = 0
+        /// The notice in the last report that the cluster got.
+        var told: ContainerNotice.Kind?
 
-        func isFailing(now: MonotonicTime) -> Bool {
-            !hasSucceeded && (isAtFault || !failed.isEmpty && now - failedAt < JobOutcomes.memory)
+        var isCounted: Bool {
+            switch side {
+            case .new: doubt != nil
+            case .old(let isCompared): isCompared
+            case .uninvolved: false
+            }
+        }
+
+        func notice(_ queues: QueueMachine) -> ContainerNotice.Kind? {
+            if doubt?.isFault(queues) == true { return .failingJobs }
+            guard case .new(let comparison) = side else { return balance > 0 ? .latestJobsFailed : nil }
+            return comparison.hasLevel8Rules && doubt?.hasFurtherJobs(queues) == true ? .latestJobsFailed : nil
+        }
+
+        mutating func take(_ side: RolloutSide) {
+            self.side = side
+            if side != .old(isCompared: true) { balance = 0 }
+            if !isCounted { held = [:] }
+            guard doubt != nil else { return }
+            switch side {
+            case .uninvolved: doubt = Doubt()
+            case .new(let comparison): if comparison.doOldJobsFail, doubt?.isConfirmed == false { doubt = Doubt() }
+            // The pod of a bad release keeps its notice, so that a correction replaces it first.
+            case .old: break
+            }
         }
     }
 
     private var pods: [String: Pod] = [:]
-    /// The pods whose notice may have to be raised or withdrawn.
-    private var doubted: Set<String> = []
-    /// The pods that may hold jobs, and have had no success.
-    private var holding: Set<String> = []
+    /// The pods of open rollouts, and those that still have a notice.
+    private var involved: Set<String> = []
+    private var followed: ChangeMark?
 
-    /// Returns the report with the notice, if the pod has one.
-    /// - Parameters:
-    ///   - isWatched: whether the pod's workload has `minReadySeconds`.
-    ///   - inheritsFault: whether the jobs of another pod with these containers have all failed.
-    mutating func adding(to report: PodReport, isWatched: Bool, inheritsFault: Bool = false, now: MonotonicTime)
-        -> PodReport
-    {
+    /// Returns the report with the notice, if the pod has one. `side` is nil if the pod takes no jobs for a workload.
+    mutating func adding(to report: PodReport, side: RolloutSide?, _ queues: QueueMachine) -> PodReport {
         let known: PodReport? = pods[report.name]?.report
         // An earlier pod of this name may still be ending.
         if let known, (report.uid, report.generation) < (known.uid, known.generation) { return report }
-        guard isWatched, !report.gone, !report.status.phase.isTerminal else {
+        guard let side, !report.gone, !report.status.phase.isTerminal else {
             pods[report.name] = nil
             return report
         }
         if known?.uid != report.uid || known?.generation != report.generation
             || known?.status.containers.map(\.updateCount) != report.status.containers.map(\.updateCount)
         {
-            pods[report.name] = Pod(report: report, isAtFault: inheritsFault)
-            if inheritsFault { doubted.insert(report.name) }
+            pods[report.name] = Pod(report: report)
+            if case .new(let comparison) = side {
+                pods[report.name]?.doubt?.isConfirmed = comparison.inheritsFault && !comparison.doOldJobsFail
+            }
         }
         pods[report.name]?.report = report
-        return tell(report.name, now: now) ?? report
+        place(report.name, on: side)
+        return tell(report.name, queues) ?? report
+    }
+
+    /// Learns on which side of its rollout each pod stands.
+    mutating func follow(_ scheduling: SchedulingMachine) {
+        guard !pods.isEmpty, followed != scheduling.changeMark else { return }
+        followed = scheduling.changeMark
+        var sides: [String: [String: RolloutSide]] = [:]
+        for name in pods.keys {
+            guard let workload = scheduling.pod(named: name).flatMap(scheduling.workload(of:)) else { continue }
+            if sides[workload.name] == nil { sides[workload.name] = scheduling.rolloutSides(of: workload) }
+            place(name, on: sides[workload.name]?[name] ?? .uninvolved)
+        }
+    }
+
+    mutating func place(_ name: String, on side: RolloutSide) {
+        pods[name]?.take(side)
+        if side != .uninvolved { involved.insert(name) }
     }
 
     /// Notes the jobs that a pod has reserved.
     mutating func give(_ jobs: [ReservedJob], to name: String) {
-        guard var pod = pods[name], !pod.hasSucceeded else { return }
-        for job in jobs where (job.releases > 0 || job.buries > 0) && !pod.failed.contains(job.id) {
-            if pod.retried.count < JobOutcomes.retryLimit { pod.retried.insert(job.id) }
-        }
+        guard var pod = pods[name], pod.isCounted else { return }
         for job in jobs.prefix(JobOutcomes.leaseLimit) { pod.held[job.id] = job.lease }
         for (id, _) in pod.held.sorted(by: { $0.value > $1.value }).dropFirst(JobOutcomes.leaseLimit) {
             pod.held[id] = nil
         }
         pods[name] = pod
-        holding.insert(name)
     }
 
     /// Counts the jobs that pods have lost without a command, by closing their connection or letting the lease run out.
     mutating func countDroppedJobs(in queues: QueueMachine, now: MonotonicTime) {
-        guard !holding.isEmpty else { return }
-        holding = holding.filter { pods[$0].map { !$0.hasSucceeded && !$0.held.isEmpty } ?? false }
-        for name in holding {
-            let dropped = pods[name]?.held.filter { queues.hasOutlived($0.key, lease: $0.value) } ?? [:]
+        for name in involved {
+            let dropped: [UInt64: UInt64] =
+                pods[name]?.held.filter { queues.hasOutlived($0.key, lease: $0.value) } ?? [:]
             for id in dropped.keys.sorted() {
-                fail(id, of: name, "it has dropped job \(id) without finishing it", now: now)
+                fail(id, of: name, "it has dropped job \(id) without finishing it", queues, now: now)
             }
         }
     }
 
     /// Notes a queue command of a pod.
-    mutating func count(_ command: QueueCommand, of name: String, now: MonotonicTime) {
-        guard pods[name]?.hasSucceeded == false else { return }
+    mutating func count(_ command: QueueCommand, of name: String, in queues: QueueMachine, now: MonotonicTime) {
+        guard pods[name]?.isCounted == true else { return }
         switch command {
-        case .pipeline(let parts): for part in parts { count(part, of: name, now: now) }
-        case .delete, .complete: pods[name]?.hasSucceeded = true
-        case .fail(let id, _, let failure, _): fail(id, of: name, failure.reason, now: now)
-        case .bury(let id, _, _): fail(id, of: name, "it has buried job \(id)", now: now)
-        case .release(let id, _, _, _): fail(id, of: name, "it has released job \(id)", now: now)
-        case .giveBack(let id, _, _):
-            // The worker itself does not blame the job.
-            pods[name]?.retried.remove(id)
-            fail(id, of: name, "it could not start job \(id)", now: now)
+        case .pipeline(let parts): for part in parts { count(part, of: name, in: queues, now: now) }
+        case .delete(let id, _), .complete(let id, _, _): succeed(id, of: name)
+        case .fail(let id, _, let failure, _): fail(id, of: name, failure.reason, queues, now: now)
+        case .bury(let id, _, _): fail(id, of: name, "it has buried job \(id)", queues, now: now)
+        case .release(let id, _, _, _): fail(id, of: name, "it has released job \(id)", queues, now: now)
+        case .giveBack(let id, _, _), .interrupt(let id, _, _, _):
+            pods[name]?.held[id] = nil
+            // A worker that has had successes also gives back the jobs that it has reserved ahead.
+            if case .new? = pods[name]?.side { fail(id, of: name, "it could not start job \(id)", queues, now: now) }
         default: break
         }
     }
 
-    private mutating func fail(_ id: UInt64, of name: String, _ reason: String, now: MonotonicTime) {
-        pods[name]?.held[id] = nil
-        guard var pod = pods[name], !pod.retried.contains(id) else { return }
-        if pod.failed.isEmpty { pod.reason = reason }
-        if pod.failed.count < JobOutcomes.streak { pod.failed.insert(id) }
-        pod.isAtFault = pod.isAtFault || pod.failed.count == JobOutcomes.streak
-        if pod.isAtFault { pod.rest = min(max(pod.rest + pod.rest, .seconds(1)), JobOutcomes.longestRest) }
-        pod.failedAt = now
+    private mutating func succeed(_ id: UInt64, of name: String) {
+        guard var pod = pods.removeValue(forKey: name) else { return }
+        (pod.doubt, pod.held[id], pod.balance) = (nil, nil, max(pod.balance - 1, -1))
+        if !pod.isCounted { pod.held = [:] }
         pods[name] = pod
-        doubted.insert(name)
     }
 
+    private mutating func fail(
+        _ id: UInt64, of name: String, _ reason: String, _ queues: QueueMachine, now: MonotonicTime
+    ) {
+        guard var pod = pods[name] else { return }
+        defer { pods[name] = pod }
+        pod.held[id] = nil
+        if case .old = pod.side { pod.balance = min(pod.balance + 1, 2) }
+        guard case .new(let comparison) = pod.side, var doubt = pod.doubt,
+            doubt.isConfirmed || !comparison.doOldJobsFail
+        else { return }
+        let lead: UInt64 = doubt.finishedByOthers(queues)
+        if doubt.hasStreak, now >= doubt.restsUntil, lead > doubt.lead { doubt.isConfirmed = true }
+        if doubt.failed.isEmpty { doubt.reason = reason }
+        doubt.failures += 1
+        if doubt.failed.count < JobOutcomes.streak { doubt.failed.insert(id) }
+        if let tube = queues.tube(ofJob: id), doubt.finishedBefore[tube] == nil,
+            doubt.finishedBefore.count < JobOutcomes.leaseLimit
+        {
+            doubt.finishedBefore[tube] = queues.deletedJobs(in: tube)
+        }
+        // Jobs that ran side by side fail together, and earn one rest.
+        if doubt.hasStreak, now >= doubt.restsUntil {
+            doubt.rest = min(max(doubt.rest + doubt.rest, .seconds(1)), JobOutcomes.longestRest)
+            doubt.restsUntil = now + doubt.rest
+        }
+        doubt.lead = lead
+        pod.doubt = doubt
+    }
+
+    /// Whether a new pod leaves the next jobs to the old pods.
     func isResting(_ name: String, now: MonotonicTime) -> Bool {
-        pods[name].map { !$0.hasSucceeded && $0.isAtFault && now - $0.failedAt < $0.rest } ?? false
+        guard let pod = pods[name], case .new(let comparison) = pod.side, comparison.hasSubstitute else { return false }
+        return now < pod.doubt?.restsUntil ?? .zero
     }
 
     /// The reports of the pods whose notice has begun or ended.
-    mutating func takeNews(now: MonotonicTime) -> [PodReport] {
-        guard !doubted.isEmpty else { return [] }
-        let changed: [String] = doubted.filter { name in pods[name].map { $0.isTold != $0.isFailing(now: now) } ?? false
-        }
-        .sorted()
-        doubted = doubted.filter { pods[$0]?.isFailing(now: now) == true }
-        return changed.compactMap { tell($0, now: now) }
+    mutating func takeNews(_ queues: QueueMachine) -> [PodReport] {
+        guard !involved.isEmpty else { return [] }
+        let changed: [String] = involved.filter { pods[$0]?.told != pods[$0]?.notice(queues) }.sorted()
+        involved = involved.filter { pods[$0]?.side ?? .uninvolved != .uninvolved }
+        return changed.compactMap { tell($0, queues) }
     }
 
-    private mutating func tell(_ name: String, now: MonotonicTime) -> PodReport? {
+    private mutating func tell(_ name: String, _ queues: QueueMachine) -> PodReport? {
         guard let pod = pods[name] else { return nil }
         var report: PodReport = pod.report
-        pods[name]?.isTold = pod.isFailing(now: now)
-        guard pod.isFailing(now: now), let container = report.status.containers.first(where: { !$0.isInit }) else {
+        pods[name]?.told = pod.notice(queues)
+        guard let kind = pod.notice(queues), let container = report.status.containers.first(where: { !$0.isInit })
+        else {
             return report
         }
         let worker: String = report.status.containers.contains { $0.name == "worker" } ? "worker" : container.name
-        report.status.add([ContainerNotice(container: worker, .failingJobs, pod.reason)])
+        report.status.add([
+            ContainerNotice(container: worker, kind, pod.balance > 0 ? "" : pod.doubt?.reason ?? "")
+        ])
         return report
     }
 }
 
 extension NodeCore {
     mutating func addingJobOutcomes(to report: PodReport) -> PodReport {
-        let pod: PodRecord? = state.scheduling.pod(named: report.name)
-        let isWatched: Bool = pod.flatMap(state.scheduling.workload(of:))?.definition.minReadySeconds ?? 0 > 0
-        let inheritsFault: Bool = isWatched && pod.map(state.scheduling.sharesFailedJobs) == true
-        return jobOutcomes.adding(to: report, isWatched: isWatched, inheritsFault: inheritsFault, now: now)
-    }
-
-    /// Whether a new pod whose jobs all fail leaves the next ones to the old pods.
-    func leavesJobsToOldPods(_ name: String) -> Bool {
-        jobOutcomes.isResting(name, now: now)
-            && state.scheduling.pod(named: name).map(state.scheduling.hasOldSubstitute) == true
+        let workload: WorkloadRecord? = state.scheduling.pod(named: report.name)
+            .flatMap { state.scheduling.workload(of: $0) }.flatMap { $0.definition.template.takesJobs ? $0 : nil }
+        let side: RolloutSide? = workload.map { state.scheduling.rolloutSides(of: $0)[report.name] ?? .uninvolved }
+        return jobOutcomes.adding(to: report, side: side, state.queues)
     }
 }

@@ -1,4 +1,4 @@
-// A pod gets no further queue jobs during `drain --finish` of its node, while one of its sidecars is replaced, and while
+// A pod gets no further queue jobs during `drain --finish` of its node, before it or its containers are replaced, and while
 // it rests after failed jobs in a rollout. Its reserve commands are held back, as if the queues were empty.
 import Model
 import Protocol
@@ -49,7 +49,7 @@ extension NodeCore {
     /// Notes a command of a pod. Returns true if it is held back, and so must not be submitted.
     mutating func withholds(_ command: ClientCommand, from authority: Authority, origin: CommandOrigin) -> Bool {
         guard case .pod(let pod) = authority, case .queue(let queue) = command.command else { return false }
-        jobOutcomes.count(queue, of: pod, now: now)
+        jobOutcomes.count(queue, of: pod, in: state.queues, now: now)
         guard queue.reservingHolder != nil else { return false }
         let reserve = PodReserves.Reserve(
             pod: pod, command: command, origin: origin, until: now + (command.wait ?? .zero))
@@ -82,7 +82,8 @@ extension NodeCore {
     }
 
     private func isPaused(_ pod: String) -> Bool {
-        podReserves.pausedPods.contains(pod) || state.scheduling.has(.finishing, options.id) || leavesJobsToOldPods(pod)
+        podReserves.pausedPods.contains(pod) || state.scheduling.has(.finishing, options.id)
+            || jobOutcomes.isResting(pod, now: now)
     }
 
     mutating func pauseReserves(of pod: String, _ isPaused: Bool) {

@@ -58,11 +58,13 @@ extension NodeCore {
             }
             return found(pod, "pod \(name)")
         case .workloads(let kind):
-            return .success(state.scheduling.workloadListDocument(kind: kind, revision: revisionName))
+            return .success(
+                state.scheduling.workloadListDocument(kind: kind, jobs: heldJobs(of:), revision: revisionName))
         case .workload(let kind, let name):
             let record: WorkloadRecord? = state.scheduling.listedWorkload(WorkloadID(kind: kind, name: name))
             return found(
-                record.map { state.scheduling.workloadDocument($0, revision: revisionName) }, "\(kind) \(name)")
+                record.map { state.scheduling.workloadDocument($0, jobs: heldJobs(of:), revision: revisionName) },
+                "\(kind) \(name)")
         case .workloadHistory(let kind, let name):
             let record: WorkloadRecord? = state.scheduling.listedWorkload(WorkloadID(kind: kind, name: name))
             return found(record.map { state.scheduling.historyDocument($0, revision: revisionName) }, "\(kind) \(name)")

@@ -49,6 +49,10 @@ extension NodeCore {
             "emptying": .bool(state.scheduling.has(.emptying, id)), "homes": JSONValue(roster.homes.count { $0 != id }),
             "jobBytes": JSONValue(data.bytes), "soleJobBytes": JSONValue(data.soleBytes),
             "soleJobs": .strings(data.soleJobs), "pods": names { _ in true }, "working": names(where: isWorking),
+            "queueJobs": .object(
+                pods.filter(workers.isBusy).map {
+                    JSONValue.Member($0.name, .array(heldJobs(of: $0).map { JSONValue($0) }))
+                }),
             "tied": names(where: isTied), "runningShards": JSONValue(shards),
             "neededRoots": JSONValue(roots.count), "tiedRoots": JSONValue(roots.count { !fitsElsewhere($0) }),
             "stopWaitMilliseconds": .int(jobs.map(\.leafStopWait.milliseconds).max() ?? 0),

@@ -32,6 +32,10 @@ extension NodeCore {
         ]
     }
 
+    func heldJobs(of pod: PodRecord) -> [UInt64] {
+        WorkerIndex(state.queues).holders(of: pod).flatMap(state.queues.jobs(heldBy:)).sorted()
+    }
+
     /// The node and pod of each holder. A holder is the number under which a connection or a container has reserved
     /// jobs. A connection's number identifies its agent, and a container's number its pod.
     func workers(of holders: Set<UInt64>) -> [UInt64: (node: String?, pod: String?)] {

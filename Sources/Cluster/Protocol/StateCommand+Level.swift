@@ -2,6 +2,7 @@
 import Model
 import Queues
 import ScatterJobs
+import Scheduling
 import Wire
 
 /// A change of the cluster's feature level.
@@ -19,6 +20,7 @@ extension StateCommand {
         switch self {
         case .scatter(let command): command.neededLevel
         case .queue(let command): command.neededLevel
+        case .scheduling(let command): command.neededLevel
         default: 0
         }
     }

@@ -75,7 +75,8 @@ extension ClusterAPI {
     }
 
     /// Fetches a ConfigMap or Secret; nil if the cluster has none of this name. A Secret's values stay encrypted.
-    func config(_ reference: ConfigReference) async throws(CoterieError)
+    /// With `isEarlier`, it has the values before the last change, and is nil if those are not kept.
+    func config(_ reference: ConfigReference, isEarlier: Bool = false) async throws(CoterieError)
         -> ConfigObject?
     {
         let document: JSONValue
@@ -84,13 +85,23 @@ extension ClusterAPI {
             throw error
         }
         var object = ConfigObject(reference, [:])
-        for (key, value) in (document["data"]?.objectValue ?? []).map({ ($0.key, $0.value) }) {
+        guard let values = document[isEarlier ? "earlier" : "data"]?.objectValue else { return nil }
+        for (key, value) in values.map({ ($0.key, $0.value) }) {
             guard let bytes = value.stringValue.flatMap({ Base64.decode($0) }) else {
                 throw CoterieError(.failed, "the node's answer about \(reference) cannot be read")
             }
             object.data[key] = bytes
         }
         return object
+    }
+
+    /// Takes back the last change of a ConfigMap, in all the workloads that use it.
+    public func undo(configMap name: String) async throws(CoterieError) {
+        let reference: ConfigReference = ConfigReference(.configMap, name)
+        guard let earlier = try await config(reference, isEarlier: true) else {
+            throw CoterieError(.notFound, "no earlier values of \(reference) are kept", hint: "apply them")
+        }
+        try await client.schedule(.applyConfig(earlier, seconds: unixSeconds()), key: key)
     }
 
     private func apply(_ object: ManifestObject, _ onWarning: (String) -> Void) async throws
@@ -110,7 +121,7 @@ extension ClusterAPI {
         case .volumeClaim(let spec): command = .applyClaim(spec, seconds: unixSeconds())
         case .service(let spec): command = .applyService(spec, seconds: unixSeconds())
         case .workload(let kind, let name, let workload):
-            command = .workload(.apply(definition(of: workload, WorkloadID(kind: kind, name: name))))
+            command = .workload(.apply(try await definition(of: workload, WorkloadID(kind: kind, name: name))))
             hasSetQueues = try await prepareQueues(of: workload, "\(kind) \(name)")
         }
         switch try await client.schedule(command, key: key) {
@@ -138,7 +149,7 @@ extension ClusterAPI {
     }
 
     /// Converts a manifest's workload to the definition that the cluster stores.
-    private func definition(of workload: Workload, _ id: WorkloadID) -> WorkloadDefinition {
+    private func definition(of workload: Workload, _ id: WorkloadID) async throws(CoterieError) -> WorkloadDefinition {
         var definition = WorkloadDefinition(
             id: id, replicas: workload.replicas, template: workload.template, seconds: unixSeconds())
         definition.setsReplicas = workload.hasNumber
@@ -148,6 +159,11 @@ extension ClusterAPI {
         definition.scaling = workload.scaling
         definition.minReadySeconds = workload.minReadySeconds
         definition.progressDeadlineSeconds = workload.progressDeadlineSeconds
+        let setsGracePeriod: Bool = workload.setsGracePeriod && workload.template.takesJobs
+        // A cluster below that level behaves as if it had both.
+        if workload.skipsTrial || setsGracePeriod, try await client.usableLevel() >= FeatureLevel.judgedRollouts {
+            (definition.skipsTrial, definition.setsGracePeriod) = (workload.skipsTrial, setsGracePeriod)
+        }
         // Store the sources of `envFrom` and optional keys with the workload, so that its pods get keys that are added
         // later.
         if let sources = workload.variableSources { definition.template.variableSources = sources }

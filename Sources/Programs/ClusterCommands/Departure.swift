@@ -77,9 +77,13 @@ final class Departure {
         }
         _ = try await state(until: { $0.list("working").isEmpty }) { state in
             let tied: [String] = state.list("working").filter(state.list("tied").contains).compactMap(\.stringValue)
-            return
-                "waiting for work on \(self.name) to end: \(Departure.listed(state.list("working").compactMap(\.stringValue)))"
+            let working: [String] = state.list("working").compactMap(\.stringValue).map { pod in
+                let jobs: [String] = (state["queueJobs"]?.list(pod) ?? []).map { "job \($0.text())" }
+                return pod + (jobs.isEmpty ? "" : " (\(Departure.listed(jobs)))")
+            }
+            return "waiting for work on \(self.name) to end: \(Departure.listed(working))"
                 + (tied.isEmpty ? "" : " (no other node can take \(Departure.listed(tied)))")
+                + "; to cut it, run `coterie drain \(self.name)`"
         }
         try await client.schedule(.drain(id))
         let last: JSONValue = try await state(until: { movable("pods", $0).isEmpty }) {

@@ -1,4 +1,4 @@
-// Waits until pods have finished their queue jobs, before one of their sidecars is replaced.
+// Waits until pods have finished their queue jobs, before they or their containers are replaced.
 import EventLoop
 import Model
 import PodCore

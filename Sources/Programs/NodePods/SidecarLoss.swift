@@ -24,9 +24,10 @@ enum SidecarLoss {
     /// A notice for each log sidecar that failed at the end of its pod, and so may not have sent everything. The pod's
     /// workload keeps these notices.
     static func unsentLogs(_ status: PodStatus, spec: PodSpec) -> [ContainerNotice] {
-        spec.containers(with: .sidecar).filter { $0.suppliedCommand == "sidecar" && failure(of: $0, in: status) != nil }.map {
-            ContainerNotice(container: $0.name, .unsentLogs, "the end of the logs goes to the cluster's log store")
-        }
+        spec.containers(with: .sidecar).filter { $0.suppliedCommand == "sidecar" && failure(of: $0, in: status) != nil }
+            .map {
+                ContainerNotice(container: $0.name, .unsentLogs, "the end of the logs goes to the cluster's log store")
+            }
     }
 
     /// The exit code of a log sidecar or adapter that has failed at the end of its pod.

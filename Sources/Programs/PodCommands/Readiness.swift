@@ -39,6 +39,8 @@ struct AwaitedObject: Hashable, Sendable {
     /// All objects must become ready, so it is enough to watch one that is not. The others are read at least this often,
     /// for their failures and their progress.
     private static let readInterval: TimeSpan = .milliseconds(500)
+    /// The least time between two lines about the progress of a workload, whose pods change many times a second.
+    private static let lineInterval: TimeSpan = .seconds(5)
 
     var kind: String
     var name: String
@@ -97,6 +99,7 @@ struct AwaitedObject: Hashable, Sendable {
         let deadline = Invocation.options.timeoutGiven ? loop.now + Invocation.options.timeout : .distantFuture
         var open = objects
         var reasons: [String: String] = [:]
+        var lines: [AwaitedObject: (reason: String, at: MonotonicTime)] = [:]
         var changes: [AwaitedObject: (number: Int64, isStalled: Bool)] = [:]
         var watch: ObjectWatch?
         defer { watch?.cancel() }
@@ -119,7 +122,11 @@ struct AwaitedObject: Hashable, Sendable {
                     }
                     left.append(object)
                     hints.append(object.hint(document))
-                    if reasons[object.text] != why { writeError("coterie: \(object.text): \(why)") }
+                    let pause: TimeSpan = object.kind == "Pod" ? .zero : lineInterval
+                    if lines[object].map({ $0.reason != why && loop.now - $0.at >= pause }) ?? true {
+                        writeError("coterie: \(object.text): \(why)")
+                        lines[object] = (why, loop.now)
+                    }
                     reasons[object.text] = why
                 }
             }

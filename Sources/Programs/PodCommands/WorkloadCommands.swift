@@ -1,4 +1,5 @@
 // `coterie scale` and `coterie rollout`: change a Deployment or another object that keeps pods, and follow how its pods change.
+import API
 import ArgumentParser
 import Client
 import CommandKit
@@ -147,11 +148,14 @@ extension WorkloadID {
                 guard let listed, WorkloadRow(document: listed).isLegacy else { throw error }
                 throw CoterieError(.notFound, "\(text): \(WorkloadRow.legacyNote)", hint: "coterie apply -f FILE")
             }
-            let what = result == .unchanged ? "unchanged" : done
-            Invocation.show(["kind": .string(kind), "name": .string(name), "result": .string(what)]) { _ in
-                "\(text) \(what)\n"
-            }
+            show(result: result == .unchanged ? "unchanged" : done)
             if isRollback { await warnAfterRollback(client) }
+        }
+    }
+
+    fileprivate func show(result: String) {
+        Invocation.show(["kind": .string(kind), "name": .string(name), "result": .string(result)]) { _ in
+            "\(text) \(result)\n"
         }
     }
 
@@ -168,7 +172,8 @@ extension WorkloadID {
         {
             writeError("coterie: this template did not work in change \(bad.document.int("number")) either; \(advice)")
         }
-        for object in rollout.unprovenObjects {
+        // An object that this rollback has changed may be unproven too, as after a second undo.
+        for object in rollout.unprovenObjects where !rollout.document.list("objects").contains(.string(object)) {
             writeError(
                 "coterie: \(object) has changed too, and keeps its new values; apply the earlier one to take them back")
         }
@@ -261,32 +266,45 @@ package struct RolloutHistory: ParsableCommand {
 
 package struct RolloutUndo: ParsableCommand {
     package static let configuration = CommandConfiguration(
-        commandName: "undo", abstract: "Return to an earlier template.",
+        commandName: "undo", abstract: "Take back the last change, or return to an earlier one.",
         discussion: """
-            Without --to-revision to the one before the last change; a second undo takes back the first. The values of ConfigMaps and \
-            Secrets stay, so that is refused while only their change is being rolled out.
+            It also restores the values of a ConfigMap that no other workload uses, and refuses a change that it cannot take back \
+            whole. A second undo takes back the first. With configmap/NAME, all workloads get that ConfigMap's previous values.
 
             coterie rollout undo deployment/web
+            coterie rollout undo deployment/web --to-revision 3
             """)
     @OptionGroup var workload: WorkloadArguments
-    @Option(help: "A revision that `rollout history` lists.") var toRevision: String?
+    @Option(help: "The number of a change that `rollout history` lists, or a revision, which keeps all values.")
+    var toRevision: String?
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     package init() {}
 
     package func run() throws {
-        let id = try workload.id(for: "rollout undo")
+        let id = try workload.id(
+            for: "rollout undo", among: KindName.rollable + [ConfigReference.Kind.configMap.rawValue])
+        if ConfigReference.Kind(rawValue: id.kind) != nil { return try undo(configMap: id) }
         guard let toRevision else { return try id.send(.undo(id), done: "rolled back", isRollback: true) }
         try id.send(done: "rolled back", isRollback: true) { client in
             let document = try await client.query(.workload(kind: id.kind, name: id.name))
             let revisions = document["status"]?.list("earlierRevisions") ?? []
             guard let position = revisions.firstIndex(of: .string(toRevision)) else {
+                if let number = UInt64(toRevision) { return .revertToChange(id, number: number) }
                 throw CoterieError(
                     .notFound, "\(id.text) has no earlier revision \(toRevision)",
                     hint: "list them: coterie rollout history \(id.text)")
             }
             let generation = UInt64(clamping: document["metadata"]?.int("generation") ?? 0)
             return .revert(id, earlier: position, generation: generation)
+        }
+    }
+
+    private func undo(configMap id: WorkloadID) throws {
+        guard toRevision == nil else { throw CoterieError(.badInput, "--to-revision is only for workloads") }
+        try Invocation.withClientAndLoop { client, loop in
+            try await ClusterAPI(client, loop).undo(configMap: id.name)
+            id.show(result: "rolled back")
         }
     }
 }

@@ -16,8 +16,14 @@ struct ConfigRecord: Hashable, Sendable {
     var uid: UInt64
     /// When a client created the object, by the client's clock, in seconds since 1970.
     var seconds: UInt64
+    /// The earlier versions of a ConfigMap, the latest last: see ``Rollback``.
+    var earlier: [ConfigObject] = []
 
-    var bytes: Int { object.data.reduce(0) { $0 + $1.key.utf8.count + $1.value.count } }
+    var bytes: Int { object.bytes }
+}
+
+extension ConfigObject {
+    var bytes: Int { data.reduce(0) { $0 + $1.key.utf8.count + $1.value.count } }
 }
 
 extension SchedulingMachine {
@@ -67,7 +73,11 @@ extension SchedulingMachine {
         guard isChanged else { return .unchanged }
         self = changed
         if present == nil { record.uid = nextUID(index) }
-        configTable[reference] = record
+        if present != nil, level >= FeatureLevel.judgedRollouts {
+            replaceValues(with: object)
+        } else {
+            configTable[reference] = record
+        }
         return present == nil ? .created([record.uid]) : .done
     }
 
@@ -98,8 +108,13 @@ extension SchedulingMachine {
     }
 
     /// The values in base64, still encrypted for a Secret: `{"data":{KEY:VALUE}}`. Clients copy them into pods.
+    /// `earlier` has the values before the last change, if they are kept.
     public func configDataDocument(_ reference: ConfigReference) -> JSONValue? {
-        configTable[reference].map { ["data": JSONValue($0.object.data.mapValues { Base64.encode($0) })] }
+        guard let record = configTable[reference] else { return nil }
+        func values(_ object: ConfigObject) -> JSONValue { JSONValue(object.data.mapValues { Base64.encode($0) }) }
+        var members: JSONMembers = .pairs(["data": values(record.object)])
+        members.value("earlier", record.earlier.last.map(values))
+        return .object(members)
     }
 
     private func configDocument(_ record: ConfigRecord, users: Set<String>) -> JSONValue {
@@ -124,7 +139,7 @@ extension SchedulingMachine {
     }
 
     /// All ConfigMaps and Secrets, in one order on all nodes.
-    private var configs: [ConfigRecord] {
+    var configs: [ConfigRecord] {
         configTable.values.sorted {
             ($0.object.reference.kind.rawValue, $0.object.reference.name)
                 < ($1.object.reference.kind.rawValue, $1.object.reference.name)

@@ -1,5 +1,5 @@
 // Judges new pods of an election by one that leads, because a follower runs little of its program. Once a new pod counts,
-// it gets the leadership, while old pods stay as followers. The rollout continues when it has led for `minReadySeconds`.
+// it gets the leadership, while old pods stay as followers. The rollout continues when it has led for the time of its trial.
 // If it crashes before that, an old pod takes over, and the rollout has failed.
 import Model
 
@@ -33,13 +33,12 @@ struct ElectionTrial: Sendable {
         _ workload: WorkloadRecord, _ pods: [(pod: PodRecord, watch: PodWatch)], leader: String?, now: MonotonicTime
     ) -> Orders? {
         let history: WorkloadHistory = workload.history
-        guard !hasPassed, workload.minReadyTime > .zero, workload.definition.rules == .rolling,
-            workload.definition.template.hasElector, let change = history.open,
+        guard !hasPassed, workload.trialTime > .zero, workload.hasElectionTrial, let change = history.open,
             !history.isReturn
         else { return nil }
         if leader != nil || lastLed == nil { lastLed = now }
         let new = pods.filter { $0.watch.isCurrent && !$0.pod.shouldStop && $0.pod.pendingUpdate == nil }
-        follow(new, leader: leader, required: workload.minReadyTime, now: now)
+        follow(new, leader: leader, required: workload.trialTime, now: now)
         let old: [PodRecord] = pods.filter { !$0.watch.isCurrent && !$0.watch.isSpent && !$0.pod.shouldStop }.map(\.pod)
         guard !hasPassed, !old.isEmpty else { return nil }
         let names: Set<String> = Set(old.map(\.name))
@@ -75,4 +74,8 @@ struct ElectionTrial: Sendable {
         if leading?.uid != pod.uid { leading = (pod.uid, now) }
         if now - (leading?.since ?? now) >= required { (hasPassed, crashed) = (true, nil) }
     }
+}
+
+extension WorkloadRecord {
+    var hasElectionTrial: Bool { definition.rules == .rolling && definition.template.hasElector }
 }

@@ -1,6 +1,6 @@
-// The one rule by which a pod counts for its rollout: it has been ready, without a restart, for `minReadySeconds`, and
-// not all of its queue jobs have failed. A new pod that crashes after it has counted does not count again while old pods
-// remain: it may have been idle until it inherited their clients, and is idle again after its restart.
+// The one rule by which a pod counts for its rollout: it has been ready, without a restart, for its time, and its queue
+// jobs do not fail where those of the old pods succeed. A new pod that crashes after it has counted is held back while old
+// pods remain: it may have been idle until it inherited their clients, and is idle again after its restart.
 import Model
 
 /// What the leader has seen of one pod of a workload.
@@ -11,6 +11,10 @@ struct PodWatch: Sendable {
     private static let uncheckedTime: TimeSpan = .seconds(5)
     /// What draining and killing add to a pod's grace period.
     private static let stopMargin: TimeSpan = .seconds(15)
+    /// How long a pod is held back after its first such crash, which may have had a passing cause. The second is final.
+    private static let relapseTime: TimeSpan = .seconds(600)
+    /// A pod that finishes its jobs within this time is not worth a substitute.
+    private static let shortFinish: TimeSpan = .seconds(3)
 
     private(set) var counts: Bool = false
     /// Whether the pod has counted since it got its present containers.
@@ -21,14 +25,17 @@ struct PodWatch: Sendable {
     private(set) var fault: (what: PodFault, since: MonotonicTime)?
     /// Whether the pod's old containers may still be using their grace period.
     private(set) var isStopping: Bool = false
+    /// Whether the pod is being replaced, and has been finishing its queue jobs for long.
+    private(set) var isLingering: Bool = false
     /// Whether the pod had the template in force at the last observation.
     private(set) var isCurrent: Bool = false
     /// The pod did not work when the present change began, so nothing is gained by keeping it.
     var isSpent: Bool = false
 
-    /// Whether the pod has crashed since it got its present containers, and whether it had counted before that.
+    /// Whether the pod has crashed since it got its present containers.
     private var hasCrashed: Bool
-    private var hasRelapsed: Bool = false
+    /// Set by a crash after the pod had counted.
+    private var heldBackUntil: MonotonicTime?
     private var soundSince: MonotonicTime?
     private var restarts: Int = 0
     private var updates: Int = 0
@@ -45,34 +52,49 @@ struct PodWatch: Sendable {
         hasCrashed = updates == 0
     }
 
-    /// - Parameter guardsOldPods: whether there are sound old pods that only a crash-free new pod may replace.
+    /// - Parameters:
+    ///   - trialTime: how long the pod must work if it is new.
+    ///   - guardsOldPods: whether there are sound old pods that only a crash-free new pod may replace.
     mutating func observe(
-        _ pod: PodRecord, of workload: WorkloadRecord, guardsOldPods: Bool = false, now: MonotonicTime
+        _ pod: PodRecord, of workload: WorkloadRecord, trialTime: TimeSpan = .zero, guardsOldPods: Bool = false,
+        now: MonotonicTime
     ) {
         let present: (restarts: Int, updates: Int) = pod.restartsAndUpdates
         if let update = pod.pendingUpdate, update != lastUpdate {
             (lastUpdate, stopBegan, fault, hasCounted, isSpent) = (update, now, nil, false, false)
-            (hasCrashed, hasRelapsed) = (false, false)
+            (hasCrashed, heldBackUntil) = (false, nil)
         }
         if present.updates != updates { stopBegan = nil }
         if pod.deleting, stopBegan == nil { stopBegan = now }
-        isStopping =
-            (pod.deleting || pod.pendingUpdate != nil) && !pod.status.phase.isTerminal
-            && stopBegan.map { now - $0 < pod.spec.terminationGracePeriod + PodWatch.stopMargin } == true
         isCurrent = !workload.isOutdated(pod)
+        let stopTime: TimeSpan? =
+            (pod.deleting || pod.pendingUpdate != nil) && !pod.status.phase.isTerminal
+            ? stopBegan.map { now - $0 } : nil
+        isStopping =
+            stopTime.map { pod.isFinishingJobs || $0 < pod.spec.terminationGracePeriod + PodWatch.stopMargin } == true
+        isLingering = pod.isFinishingJobs && !(isCurrent && pod.deleting) && stopTime ?? .zero >= PodWatch.shortFinish
         hasJustCrashed = present.restarts - present.updates > restarts - updates
         hasCrashed = hasCrashed || hasJustCrashed
-        hasRelapsed = guardsOldPods && isCurrent && (hasRelapsed || hasJustCrashed && hasCounted)
+        if !guardsOldPods || !isCurrent {
+            heldBackUntil = nil
+        } else if hasJustCrashed, hasCounted {
+            heldBackUntil = heldBackUntil == nil ? now + PodWatch.relapseTime : .distantFuture
+        }
+        let hasRelapsed: Bool = heldBackUntil.map { now < $0 } ?? false
         // The jobs of a pod or a template that has proved itself say more about the queue's input than about the pod.
         let isOnTrial: Bool = isCurrent ? workload.history.open != nil && !workload.history.isReturn : !hasCounted
         let failsJobs: Bool = isOnTrial && pod.failsAllJobs
-        let isSound: Bool = pod.isUp && !failsJobs && !hasRelapsed
+        // A pod that crashes late is ready most of the time. Its node says when it has recovered.
+        let isLooping: Bool =
+            isCurrent && hasCrashed && workload.isJudged && workload.history.open != nil && pod.isInCrashLoop
+        let isSound: Bool =
+            pod.isUp && !failsJobs && !(isOnTrial && isCurrent && pod.hasFailedLatestJobs) && !hasRelapsed && !isLooping
         if !isSound || present.restarts != restarts { (soundSince, counts) = (nil, false) }
         (restarts, updates) = present
         if isSound, !counts {
             let since: MonotonicTime = soundSince ?? now
             soundSince = since
-            counts = now - since >= requiredTime(of: pod, workload)
+            counts = now - since >= max(requiredTime(of: pod, workload), isCurrent ? trialTime : .zero)
         }
         guard counts else {
             // The containers of an earlier template say nothing about the update that is to replace them.
@@ -141,21 +163,6 @@ struct PodFault: Sendable {
     }
 }
 
-extension SchedulingMachine {
-    /// Whether the pod is new in a rollout in which all jobs of a new pod have failed.
-    package func sharesFailedJobs(_ pod: PodRecord) -> Bool {
-        workload(of: pod).map { $0.history.open?.verdict.hasFailedJobs == true && !$0.isOutdated(pod) } ?? false
-    }
-
-    /// Whether the pod is new in an open rollout, and an old pod is ready to work in its place.
-    package func hasOldSubstitute(_ pod: PodRecord) -> Bool {
-        guard let workload = workload(of: pod), workload.history.open != nil, !workload.history.isReturn,
-            !workload.isOutdated(pod)
-        else { return false }
-        return pods(ownedBy: workload.id.owner).contains { $0.isReady && !$0.deleting && workload.isOutdated($0) }
-    }
-}
-
 extension ContainerStatus {
     package var isBackingOff: Bool { state == .waiting(reason: "CrashLoopBackOff") }
 }
@@ -164,8 +171,12 @@ extension PodRecord {
     /// Whether the pod is ready, or would be if it led its election.
     var isUp: Bool { isReady || isStandby }
 
-    /// Nodes report this only for workloads with `minReadySeconds`.
+    fileprivate var isInCrashLoop: Bool { status.recordedFindings.notices.contains { $0.kind == .crashLoop } }
+
+    /// Nodes report this only for a new pod that they can compare with old ones.
     package var failsAllJobs: Bool { status.recordedFindings.notices.contains { $0.kind == .failingJobs } }
+
+    var hasFailedLatestJobs: Bool { status.recordedFindings.notices.contains { $0.kind == .latestJobsFailed } }
 
     fileprivate var restartsAndUpdates: (restarts: Int, updates: Int) {
         status.containers.reduce((0, 0)) { ($0.0 + $1.restartCount, $0.1 + $1.updateCount) }

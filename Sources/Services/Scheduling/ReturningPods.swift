@@ -1,6 +1,6 @@
-// While a rollout is stalled or has failed, its old pods do the work. One that is deleted, ends, or loses its node
-// therefore returns with the specification that it had, and not with the template that does not work. Only its Secrets
-// are the current ones, because an old value may have been revoked.
+// While a rollout is stalled or has failed, its old pods do the work. One that is deleted, ends, loses its node or is
+// drained from it therefore returns with the specification that it had, and not with the template that does not work. Only
+// its Secrets are the current ones, because an old value may have been revoked.
 import Model
 import Wire
 
@@ -51,4 +51,24 @@ extension WorkloadRecord {
     /// Whether the rollout is stalled or has failed.
     fileprivate var isHalted: Bool { history.open?.verdict.isInTrouble == true }
     var hasFaultyNewPod: Bool { isHalted && history.open?.verdict.pod.isEmpty == false }
+
+    /// Whether the pod's node is drained, and no new pod that works will take its place.
+    func mustMove(_ pod: PodRecord) -> Bool { pod.leaving && isHalted && history.hasLevel8Rules }
+}
+
+extension WorkloadSight {
+    /// The pod to take off a drained node now. Those that work move one at a time, and only if another node may take them.
+    func podToMove(of workload: WorkloadRecord) -> String? {
+        let leaving: [PodRecord] = pods.filter { !$0.shouldStop && workload.mustMove($0) }
+        guard !leaving.isEmpty, workload.definition.rules != .everyNode else { return leaving.first?.name }
+        if let broken = leaving.first(where: { !workload.isOutdated($0) && !isSteady($0) }) { return broken.name }
+        let isOneUnderWay: Bool = pods.contains { pod in
+            !pod.leaving && !pod.deleting && !pod.isUp && !pod.status.phase.isTerminal && workload.isOutdated(pod)
+                && (pod.moving || pod.status.phase == .pending || pod.status.recordedFindings.notices.isEmpty)
+        }
+        guard !isOneUnderWay else { return nil }
+        return leaving.first { pod in
+            !pod.isPinned && nodes.contains { $0.isAlive && !$0.isCordoned && Placement.selects(pod.spec, $0) }
+        }?.name
+    }
 }

@@ -16,10 +16,10 @@ public struct RolloutAdvice: Sendable {
 }
 
 extension WorkloadRecord {
-    private var reference: String { "\(id.kind.lowercased())/\(name)" }
+    var reference: String { "\(id.kind.lowercased())/\(name)" }
     private var unprovenObjects: String { history.unprovenObjects.map(\.description).joined(separator: " and ") }
 
-    /// Why a plain undo would take back the wrong change; nil if it would not.
+    /// Why an undo that keeps all values, as below feature level 8, would take back the wrong change; nil if it would not.
     var undoRefusal: SchedulingResult? {
         let unfinished = history.changes.reversed().prefix { $0.verdict.state != .complete }
         guard history.isTemplateProven, let change = unfinished.first(where: { $0.cause != .restart }),
@@ -34,8 +34,8 @@ extension WorkloadRecord {
             hint: "apply the earlier or a corrected \(objects), or choose a template with --to-revision")
     }
 
-    /// `revision` makes a short name for a template.
-    public func advice(revision: (PodSpec) -> String) -> RolloutAdvice {
+    /// The advice where no earlier values can be restored.
+    fileprivate func advice(revision: (PodSpec) -> String) -> RolloutAdvice {
         let pod: String = history.changes.last?.verdict.pod ?? ""
         let inspection: [String] = pod.isEmpty ? ["rollout", "history", reference] : ["describe", "pod", pod]
         let hasNewValues: Bool = !history.unprovenObjects.isEmpty
@@ -76,12 +76,34 @@ extension WorkloadRecord {
 }
 
 extension SchedulingMachine {
+    /// How to return to the last state that has rolled out whole. `revision` makes a short name for a template.
+    public func advice(for record: WorkloadRecord, revision: (PodSpec) -> String) -> RolloutAdvice {
+        let history: WorkloadHistory = record.history
+        guard history.hasLevel8Rules, !history.isReturn,
+            let proven = history.changes.last(where: {
+                $0.verdict.state == .complete && $0.shape == history.provenShape
+            }),
+            let rollback = rollback(of: record, to: proven)
+        else { return record.advice(revision: revision) }
+        var command: [String] = ["rollout", "undo", record.reference]
+        if !rollback.obstacles.isEmpty || history.undoTarget?.number != proven.number {
+            command += ["--to-revision", "\(proven.number)"]
+        }
+        var remedies: [String] = rollback.obstacles.map(\.remedy)
+        if rollback.template == nil, rollback.restored.isEmpty {
+            guard let last = rollback.obstacles.last?.command else { return record.advice(revision: revision) }
+            (command, remedies) = (last, remedies.dropLast())
+        }
+        let steps: String = (remedies + ["take the change back"]).joined(separator: ", and ")
+        return RolloutAdvice(remedy: "apply a correction, or \(steps)", command: command, isCure: true)
+    }
+
     /// The latest change, and while it is open also what to do if it does not succeed. Nil if no change is recorded.
     func rolloutDocument(_ record: WorkloadRecord, revision: (PodSpec) -> String) -> JSONValue? {
         guard let change = record.history.changes.last else { return nil }
         var members: JSONMembers = change.members
         guard record.history.open != nil else { return .object(members) }
-        let advice: RolloutAdvice = record.advice(revision: revision)
+        let advice: RolloutAdvice = advice(for: record, revision: revision)
         members.add([
             "unprovenObjects": .strings(record.history.unprovenObjects.map(\.description)),
             "lastError": JSONValue(lastError(of: change.verdict)), "advice": .string(advice.text),

@@ -463,8 +463,10 @@ extension SchedulingMachine {
     private static let versionWithHistories: UInt8 = 11
     /// This version is written only if a pod or workload is a guest's. Those marks come after the histories.
     private static let versionWithGuests: UInt8 = 12
-    /// This version is written only if a pod or workload is, or has been, strict by default. Those marks come last.
+    /// This version is written only if a pod or workload is, or has been, strict by default. Those marks come next.
     private static let versionWithStrictWork: UInt8 = 13
+    /// This version is written only if there is something for `RolloutStateCodec.swift`, which comes last.
+    private static let versionWithRolloutState: UInt8 = 14
 
     public func encode(into writer: inout ByteWriter) {
         // Write the lowest version that can hold the state, so that earlier builds can read the snapshot whenever
@@ -483,6 +485,7 @@ extension SchedulingMachine {
         if hasHistories { version = SchedulingMachine.versionWithHistories }
         if hasGuestWork { version = SchedulingMachine.versionWithGuests }
         if hasStrictWork { version = SchedulingMachine.versionWithStrictWork }
+        if hasRolloutState { version = SchedulingMachine.versionWithRolloutState }
         writer.u8(version)
         writer.varint(lastUID)
         let pods = pods
@@ -516,13 +519,14 @@ extension SchedulingMachine {
         if version >= SchedulingMachine.versionWithHistories { encodeHistories(into: &writer) }
         if version >= SchedulingMachine.versionWithGuests { encodeGuestWork(into: &writer) }
         if version >= SchedulingMachine.versionWithStrictWork { encodeStrictWork(into: &writer) }
+        if version >= SchedulingMachine.versionWithRolloutState { encodeRolloutState(into: &writer) }
     }
 
     public init(decoding reader: inout ByteReader) throws(WireError) {
         self.init()
         let start = reader.position
         let version = try reader.u8()
-        guard (1...SchedulingMachine.versionWithStrictWork).contains(version) else {
+        guard (1...SchedulingMachine.versionWithRolloutState).contains(version) else {
             throw .invalid(at: start, what: "version of scheduling")
         }
         lastUID = try reader.varint()
@@ -583,5 +587,6 @@ extension SchedulingMachine {
         if version >= SchedulingMachine.versionWithHistories { try decodeHistories(from: &reader) }
         if version >= SchedulingMachine.versionWithGuests { try decodeGuestWork(from: &reader) }
         if version >= SchedulingMachine.versionWithStrictWork { try decodeStrictWork(from: &reader) }
+        if version >= SchedulingMachine.versionWithRolloutState { try decodeRolloutState(from: &reader) }
     }
 }

@@ -120,7 +120,11 @@ extension SchedulingMachine {
         if let missing = names.first(where: { podTable[$0] == nil }) { return .notFound("pod \(missing)") }
         for name in names {
             guard let record = podTable[name]?.record else { continue }
-            if record.node == nil || record.waitsForNode { remove(name) } else { change(name) { $0.deleting = true } }
+            if record.node == nil || record.waitsForNode {
+                remove(name)
+            } else {
+                change(name) { ($0.deleting, $0.mayFinishJobs) = (true, false) }
+            }
         }
         return .done
     }

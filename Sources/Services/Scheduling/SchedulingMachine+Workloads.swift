@@ -58,6 +58,11 @@ extension SchedulingMachine {
                 return record.definition.violation.map { .refused(.badInput, $0, hint: nil) }
             }
         case .undo(let id):
+            if level >= FeatureLevel.judgedRollouts, let record = workload(id),
+                let rollback = record.history.undoTarget.flatMap({ rollback(of: record, to: $0) })
+            {
+                return undo(record, rollback, index: index, now: now)
+            }
             return change(id, if: \.isRollable) { record in
                 if let refusal = record.undoRefusal { return refusal }
                 if level >= FeatureLevel.currentConfigValues { dropEqualRevisions(of: &record) }
@@ -77,6 +82,7 @@ extension SchedulingMachine {
                 record.change(template: record.earlier[earlier])
                 return nil
             }
+        case .revertToChange(let id, let number): return revert(id, toChange: number, index: index, now: now)
         case .restart(let id):
             return change(id, if: \.isRollable) { record in
                 record.restart = record.generation + 1
@@ -84,7 +90,7 @@ extension SchedulingMachine {
                     ? setTemplate(refreshed(record.definition.template), of: &record) : nil
             }
         case .take(let step): return take(step, index: index, now: now, level: level)
-        case .judge(let id, let verdict, let step): return judge(id, verdict, step: step)
+        case .judge(let id, let verdict, let step): return judge(id, verdict, step: step, now: now)
         case .adjust(let id, let replicas, let step):
             guard var record = workload(id), record.step == step, record.replicas != replicas else { return .unchanged }
             record.definition.replicas = replicas
@@ -121,6 +127,7 @@ extension SchedulingMachine {
         if !definition.setsReplicas { record.definition.replicas = present.replicas }
         // A verdict that other times have led to no longer holds.
         if definition.minReadySeconds != present.definition.minReadySeconds
+            || definition.skipsTrial != present.definition.skipsTrial
             || definition.progressDeadlineSeconds != present.definition.progressDeadlineSeconds,
             record.history.open?.verdict.state == .failed, record.pod(0) == present.pod(0)
         {
@@ -220,6 +227,17 @@ extension SchedulingMachine {
         var isTaken = false
         for name in step.deletes {
             guard let pod = podTable[name]?.record, pod.owner == owner, !pod.deleting else { continue }
+            if record.mustMove(pod) {
+                if isAvailable(pod) { ready -= 1 }
+                // The pod of a DaemonSet belongs on no other node.
+                if record.definition.rules == .everyNode {
+                    _ = delete([name])
+                } else {
+                    change(name) { ($0.moving, $0.leaving) = (true, false) }
+                }
+                isTaken = true
+                continue
+            }
             if isAvailable(pod) {
                 guard ready > record.promised || pod.failsAllJobs else { continue }
                 ready -= 1
@@ -230,6 +248,7 @@ extension SchedulingMachine {
                 if pod.status.phase.isTerminal { markAsLost(name) }
                 _ = delete([name])
             }
+            if level >= FeatureLevel.finishedJobs { change(name) { $0.mayFinishJobs = record.letsFinishJobs(pod) } }
             isTaken = true
         }
         let specs = step.creates.map { record.pod($0) } + step.nodes.map { record.pod(on: $0) }

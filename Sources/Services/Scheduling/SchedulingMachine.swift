@@ -140,7 +140,9 @@ public struct SchedulingMachine: Sendable {
         if result.error == nil, level >= FeatureLevel.strictByDefault {
             noteStrictWork(of: command, changeable: changeable, lastUID: earlierUID)
         }
-        for (name, before) in changeable { recordChange(of: name, from: before, by: command, wallTime: wallTime) }
+        for (name, before) in changeable {
+            recordChange(of: name, from: before, by: command, wallTime: wallTime, level: level)
+        }
         restoreLostPods(index: index, now: now)
         return result
     }
@@ -254,6 +256,7 @@ public struct SchedulingMachine: Sendable {
         if case .refused(let code, let message, let hint) = cordon(node, true) {
             return .refused(code, message, hint: hint)
         }
+        for record in pods(on: node) { change(record.name) { $0.mayFinishJobs = false } }
         for record in pods(on: node) where !record.status.phase.isTerminal && !record.deleting {
             if record.waitsForNode {
                 unbind(record.name)

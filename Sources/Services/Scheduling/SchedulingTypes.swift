@@ -54,6 +54,8 @@ public struct PodRecord: Hashable, Sendable {
     var leaving = false
     /// The pod is being deleted, but not by its rollout, and so may return: see `ReturningPods.swift`.
     var isLost: Bool = false
+    /// See `FinishingPods.swift`.
+    var mayFinishJobs: Bool = false
     /// When the pod was created, in log time: the replicated clock that advances only while there is a leader.
     public var createdMilliseconds: UInt64
     /// The reasons why the last attempt to place the pod failed.

@@ -64,7 +64,8 @@ extension WorkloadRecord {
             if !isStrictByDefault, lenientShapes.isEmpty { lenientShapes = earlier.map(\.shape) }
             lenientShapes.removeAll { [shape = new.shape] in $0 == shape }
             isStrictByDefault = true
-        case .undo, .revert: if !lenientShapes.isEmpty { isStrictByDefault = !lenientShapes.contains(new.shape) }
+        case .undo, .revert, .revertToChange:
+            if !lenientShapes.isEmpty { isStrictByDefault = !lenientShapes.contains(new.shape) }
         default: break
         }
     }

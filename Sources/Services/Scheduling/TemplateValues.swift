@@ -5,7 +5,7 @@ import Wire
 
 extension SchedulingMachine {
     /// The template, updated with the keys and values of one ConfigMap or Secret.
-    private func refreshed(_ template: PodSpec, from object: ConfigObject) -> PodSpec {
+    func refreshed(_ template: PodSpec, from object: ConfigObject) -> PodSpec {
         var pod = template.updated(from: object)
         let sources = template.sourcesByContainer
         func refresh(_ container: inout ContainerSpec) {

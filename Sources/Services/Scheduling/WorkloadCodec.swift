@@ -51,6 +51,8 @@ extension WorkloadDefinition {
         if rules != .rolling { extras.insert(.rules) }
         if scaling != nil { extras.insert(.scaling) }
         if hasRolloutTimes { extras.insert(.rolloutTimes) }
+        if skipsTrial { extras.insert(.skipsTrial) }
+        if setsGracePeriod { extras.insert(.setsGracePeriod) }
         writer.u8(extras.rawValue)
         if rules != .rolling { rules.encode(into: &writer) }
         scaling?.encode(into: &writer)
@@ -66,6 +68,8 @@ extension WorkloadDefinition {
         static let rules = Extras(rawValue: 2)
         static let scaling = Extras(rawValue: 4)
         static let rolloutTimes = Extras(rawValue: 8)
+        static let skipsTrial = Extras(rawValue: 16)
+        static let setsGracePeriod = Extras(rawValue: 32)
     }
 
     fileprivate init(decoding reader: inout ByteReader) throws(WireError) {
@@ -75,8 +79,9 @@ extension WorkloadDefinition {
             maxSurge: try RollLimit(decoding: &reader), seconds: try reader.varint())
         let at = reader.position
         let extras = Extras(rawValue: try reader.u8())
-        guard extras.rawValue < 16 else { throw .invalid(at: at, what: "workload") }
+        guard extras.rawValue < 64 else { throw .invalid(at: at, what: "workload") }
         setsReplicas = extras.contains(.setsReplicas)
+        (skipsTrial, setsGracePeriod) = (extras.contains(.skipsTrial), extras.contains(.setsGracePeriod))
         if extras.contains(.rules) { rules = try WorkloadRules(decoding: &reader) }
         if extras.contains(.scaling) { scaling = try WorkerScaling(decoding: &reader) }
         guard extras.contains(.rolloutTimes) else { return }
@@ -142,6 +147,10 @@ extension WorkloadCommand {
             id.encode(into: &writer)
             verdict.encode(into: &writer)
             writer.varint(step)
+        case .revertToChange(let id, let number):
+            writer.u8(11)
+            id.encode(into: &writer)
+            writer.varint(number)
         }
     }
 
@@ -171,6 +180,7 @@ extension WorkloadCommand {
         case 10:
             self = .judge(
                 try WorkloadID(decoding: &reader), try RolloutVerdict(decoding: &reader), step: try reader.varint())
+        case 11: self = .revertToChange(try WorkloadID(decoding: &reader), number: try reader.varint())
         default: throw .invalid(at: at, what: "workload command")
         }
     }

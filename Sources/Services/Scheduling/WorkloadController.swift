@@ -3,7 +3,7 @@ import Model
 
 /// The inputs, apart from its pods, that decide a workload's next step.
 public struct WorkloadSurroundings {
-    /// The cluster's members. Called only if there is a DaemonSet.
+    /// The cluster's members. Called only if there is a DaemonSet, or a pod must leave its node.
     public var nodes: () -> [NodeView]
     /// The current wall-clock minute, counted from 1970; nil if unknown.
     public var minute: UInt64?
@@ -84,7 +84,10 @@ public struct WorkloadController: Sendable {
         }
         let busyAt = busyAt
         proposed = proposed.filter { now - $0.value.at < WorkloadController.repetition }
-        let nodes = workloads.contains { $0.definition.rules == .everyNode } ? surroundings.nodes() : []
+        let needsNodes: Bool = workloads.contains {
+            $0.definition.rules == .everyNode || pods[$0.id.owner]?.contains(where: $0.mustMove) == true
+        }
+        let nodes = needsNodes ? surroundings.nodes() : []
         let isNewMinute = surroundings.minute != minute
         minute = surroundings.minute
         var commands: [WorkloadCommand] = []
@@ -102,7 +105,7 @@ public struct WorkloadController: Sendable {
                 isSteady: rollout.counts,
                 mayReplace: { !paused.contains($0.name) || isCorrection && workload.isOutdated($0) },
                 work: { busyAt[$0.uid].map { $0 == now ? .busy : .betweenJobs } ?? .idle },
-                isSpent: rollout.isSpent, spared: rollout.orders.spared)
+                isSpent: rollout.isSpent, spared: rollout.orders.spared, lingering: rollout.lingering)
             let command: WorkloadCommand
             if let number = number(for: workload, sight, surroundings, now: now), number != workload.replicas {
                 command = .adjust(workload.id, replicas: number, step: workload.step)

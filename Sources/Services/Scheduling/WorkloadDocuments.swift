@@ -4,16 +4,21 @@ import Wire
 
 extension SchedulingMachine {
     /// `{"apiVersion","kind","metadata":…,"spec":…,"status":…}`. `revision` makes a short name for a template.
-    public func workloadDocument(_ record: WorkloadRecord, revision: (PodSpec) -> String) -> JSONValue {
-        workloadDocument(record, pods(ownedBy: record.id.owner), revision)
+    /// `jobs` gives the ids of the queue jobs that a pod holds.
+    public func workloadDocument(
+        _ record: WorkloadRecord, jobs: (PodRecord) -> [UInt64] = { _ in [] }, revision: (PodSpec) -> String
+    ) -> JSONValue {
+        workloadDocument(record, pods(ownedBy: record.id.owner), jobs, revision)
     }
 
     /// The workloads of a kind, ordered by name.
-    public func workloadListDocument(kind: String, revision: (PodSpec) -> String) -> JSONValue {
+    public func workloadListDocument(
+        kind: String, jobs: (PodRecord) -> [UInt64] = { _ in [] }, revision: (PodSpec) -> String
+    ) -> JSONValue {
         let pods = Dictionary(grouping: pods, by: \.owner)
         let listed = workloads.filter { $0.id.kind == kind } + legacyWorkloads(kind: kind)
         let items = listed.sorted { $0.name < $1.name }.map {
-            workloadDocument($0, pods[$0.id.owner] ?? [], revision)
+            workloadDocument($0, pods[$0.id.owner] ?? [], jobs, revision)
         }
         return ["apiVersion": "v1", "kind": .string(kind + "List"), "items": .array(items)]
     }
@@ -31,7 +36,10 @@ extension SchedulingMachine {
         return ["revisions": .array(items), "changes": record.changesDocument(revision: revision)]
     }
 
-    private func workloadDocument(_ record: WorkloadRecord, _ pods: [PodRecord], _ revision: (PodSpec) -> String)
+    private func workloadDocument(
+        _ record: WorkloadRecord, _ pods: [PodRecord], _ heldJobs: (PodRecord) -> [UInt64],
+        _ revision: (PodSpec) -> String
+    )
         -> JSONValue
     {
         let definition = record.definition
@@ -49,7 +57,11 @@ extension SchedulingMachine {
         }
         let standby = Set(pods.contains(where: \.isReady) ? pods.filter(\.isStandby).map(\.name) : [])
         let waiting = pods.filter { !$0.isReady && !standby.contains($0.name) && !$0.status.phase.isDone(in: record) }
-            .prefix(SchedulingLimits.reasons).map { "\($0.name): \($0.blockers.joined(separator: "; "))" }
+            .prefix(SchedulingLimits.reasons).map { pod in
+                let held: [UInt64] = pod.isFinishingJobs ? heldJobs(pod) : []
+                return "\(pod.name): "
+                    + (held.isEmpty ? pod.blockers.joined(separator: "; ") : pod.waitText(forJobs: held))
+            }
         let created = LogTime.seconds(milliseconds: min(definition.seconds, UInt64(UInt32.max)) * 1_000)
         var status: JSONMembers = .pairs([
             "replicas": JSONValue(pods.count), "readyReplicas": JSONValue(pods.count(where: \.isReady)),
@@ -104,7 +116,9 @@ extension WorkloadRecord {
 
     fileprivate var rolloutTimes: JSONMembers {
         var members = JSONMembers()
-        if definition.minReadySeconds > 0 { members.value("minReadySeconds", JSONValue(definition.minReadySeconds)) }
+        if definition.minReadySeconds > 0 || definition.skipsTrial {
+            members.value("minReadySeconds", JSONValue(definition.minReadySeconds))
+        }
         members.value("progressDeadlineSeconds", definition.progressDeadlineSeconds.map { JSONValue($0) })
         return members
     }
@@ -202,7 +216,7 @@ extension PodStatus.Phase {
 extension PodRecord {
     /// Short texts that say why the pod is not ready.
     var blockers: [String] {
-        if deleting { return ["ends"] }
+        if deleting { return [isFinishingJobs && status.message == waitText() ? status.message : "ends"] }
         if moving || leaving { return ["moves to another node"] }
         if !status.reason.isEmpty { return [status.reason] }
         if node == nil { return pendingReasons.isEmpty ? ["waits for a node"] : pendingReasons }

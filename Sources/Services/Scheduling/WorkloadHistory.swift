@@ -31,6 +31,12 @@ public struct RolloutVerdict: Hashable, Sendable {
     public var isInTrouble: Bool { state == .stalled || state == .failed }
 }
 
+/// Stands for the values that a template has from a ConfigMap or Secret.
+struct HashedValues: Hashable, Sendable {
+    var object: ConfigReference
+    var hash: UInt64
+}
+
 public struct WorkloadChange: Hashable, Sendable {
     /// The raw values are stored, so they never change.
     public enum Cause: String, Sendable, CaseIterable {
@@ -53,24 +59,34 @@ public struct WorkloadChange: Hashable, Sendable {
     /// The ``PodSpec/shape`` of the new template.
     var shape: UInt64
     public var verdict: RolloutVerdict = RolloutVerdict(state: .progressing)
+    /// The values of the new template. Nil if the change was recorded below feature level 8.
+    var values: [HashedValues]?
 }
 
 public struct WorkloadHistory: Hashable, Sendable {
     static let changeLimit: Int = 20
     static let objectLimit: Int = 16
+    /// For how many milliseconds of log time a complete change can be opened again.
+    private static let probationTime: UInt64 = 600_000
 
     /// The latest last. Empty for Jobs and CronJobs, and until the first change at feature level 7.
     public internal(set) var changes: [WorkloadChange] = []
     /// The ``PodSpec/shape`` of the last template that has rolled out whole.
     var provenShape: UInt64?
-    /// The ConfigMaps and Secrets whose values differ from those of that time.
-    var unproven: [ChangedObject] = []
+    /// The ConfigMaps and Secrets whose values differ from those of that time, with the values that have rolled out.
+    var unproven: [HashedValues] = []
+    /// Set while the latest change is complete, and might still be opened again.
+    var probation: Probation?
 
-    struct ChangedObject: Hashable, Sendable {
-        var object: ConfigReference
-        /// A hash of the values that have rolled out.
-        var provenValues: UInt64
+    /// When a change has completed, and what was proven before.
+    struct Probation: Hashable, Sendable {
+        var since: UInt64
+        var provenShape: UInt64?
+        var unproven: [HashedValues]
     }
+
+    /// Whether the latest change was made at feature level 8. Leaders and nodes judge it by the rules of that level.
+    var hasLevel8Rules: Bool { changes.last?.values != nil }
 
     var unprovenObjects: [ConfigReference] { unproven.map(\.object) }
 
@@ -88,12 +104,13 @@ public struct WorkloadHistory: Hashable, Sendable {
             changes[changes.count - 1].verdict = RolloutVerdict(state: .superseded)
         }
         changes = changes.suffix(WorkloadHistory.changeLimit - 1) + [change]
+        probation = nil
     }
 
     mutating func noteValues(of objects: [ConfigReference], from old: PodSpec, to new: PodSpec) {
-        let added: [ChangedObject] = objects.filter { !unprovenObjects.contains($0) }
-            .map { ChangedObject(object: $0, provenValues: old.hash(ofValuesFrom: $0)) }
-        unproven = (unproven + added).filter { $0.provenValues != new.hash(ofValuesFrom: $0.object) }
+        let added: [HashedValues] = objects.filter { !unprovenObjects.contains($0) }
+            .map { HashedValues(object: $0, hash: old.hash(ofValuesFrom: $0)) }
+        unproven = (unproven + added).filter { $0.hash != new.hash(ofValuesFrom: $0.object) }
             .suffix(WorkloadHistory.objectLimit)
     }
 
@@ -102,6 +119,15 @@ public struct WorkloadHistory: Hashable, Sendable {
         guard let change = open else { return }
         changes[changes.count - 1].verdict = verdict
         if verdict.state == .complete, hasPods { (provenShape, unproven) = (change.shape, []) }
+    }
+
+    /// Opens the latest change again because its pods keep crashing, unless it has been complete for long enough.
+    mutating func reopen(with verdict: RolloutVerdict, now: UInt64) {
+        guard let probation = probation.take(), !changes.isEmpty,
+            now - min(now, probation.since) <= WorkloadHistory.probationTime
+        else { return }
+        changes[changes.count - 1].verdict = verdict
+        (provenShape, unproven) = (probation.provenShape, probation.unproven)
     }
 
     /// Opens the latest change again if it has completed without pods. Returns whether it has.
@@ -123,10 +149,10 @@ extension SchedulingMachine {
     func workloads(changeableBy command: SchedulingCommand) -> [(name: String, before: WorkloadRecord?)] {
         switch command {
         case .applyConfig(let object, _):
-            return workloads.filter { $0.definition.template.configReferences.contains(object.reference) }
-                .map { ($0.name, $0) }
+            return workloads(using: object.reference).map { ($0.name, $0) }
         case .workload(.apply(let definition)): return [(definition.id.name, workloadTable[definition.id.name])]
-        case .workload(.undo(let id)), .workload(.revert(let id, _, _)), .workload(.restart(let id)):
+        case .workload(.undo(let id)), .workload(.revert(let id, _, _)), .workload(.revertToChange(let id, _)),
+            .workload(.restart(let id)):
             return [(id.name, workloadTable[id.name])]
         default: return []
         }
@@ -134,7 +160,7 @@ extension SchedulingMachine {
 
     /// Adds a change to the workload's history if the command has given it other pods.
     mutating func recordChange(
-        of name: String, from before: WorkloadRecord?, by command: SchedulingCommand, wallTime: UInt64
+        of name: String, from before: WorkloadRecord?, by command: SchedulingCommand, wallTime: UInt64, level: Int
     ) {
         guard var record = workloadTable[name], record.definition.rules.isRollable, record.pod(0) != before?.pod(0)
         else { return }
@@ -148,10 +174,16 @@ extension SchedulingMachine {
             record.history.noteValues(of: difference.objects, from: before.definition.template, to: template)
             change.cause =
                 switch command {
-                case .workload(.undo), .workload(.revert): .undo
+                case .workload(.undo), .workload(.revert), .workload(.revertToChange): .undo
                 case .workload(.restart): .restart
                 default: difference.isOnlyInValues ? .config : .apply
                 }
+        }
+        if level >= FeatureLevel.judgedRollouts {
+            change.values = template.hashedValues
+            if let before, let last = record.history.changes.indices.last {
+                record.history.changes[last].values = before.definition.template.hashedValues
+            }
         }
         record.history.add(change)
         workloadTable[name] = record
@@ -169,13 +201,28 @@ extension SchedulingMachine {
         return history
     }
 
-    mutating func judge(_ id: WorkloadID, _ verdict: RolloutVerdict, step: UInt64) -> SchedulingResult {
-        guard var record = workload(id), record.step == step, let change = record.history.open,
-            change.verdict != verdict
-        else { return .unchanged }
-        record.history.conclude(verdict, hasPods: record.replicas > 0)
+    mutating func judge(_ id: WorkloadID, _ verdict: RolloutVerdict, step: UInt64, now: UInt64) -> SchedulingResult {
+        guard var record = workload(id), record.step == step else { return .unchanged }
+        let before: WorkloadHistory = record.history
+        if before.open == nil {
+            if verdict.isInTrouble { record.history.reopen(with: verdict, now: now) }
+        } else {
+            record.history.conclude(verdict, hasPods: record.replicas > 0)
+            if verdict.state == .complete, record.replicas > 0, before.hasLevel8Rules {
+                record.history.probation = WorkloadHistory.Probation(
+                    since: now, provenShape: before.provenShape, unproven: before.unproven)
+            }
+        }
+        guard record.history != before else { return .unchanged }
         store(record)
-        changedRollouts.insert(record.name)
+        if record.history.changes != before.changes { changedRollouts.insert(record.name) }
         return .done
+    }
+}
+
+extension PodSpec {
+    fileprivate var hashedValues: [HashedValues] {
+        configReferences.sorted { $0.description < $1.description }.prefix(WorkloadHistory.objectLimit)
+            .map { HashedValues(object: $0, hash: hash(ofValuesFrom: $0)) }
     }
 }

@@ -34,7 +34,7 @@ extension WorkloadHistory {
         }
         writer.optional(provenShape) { $0.u64($1) }
         writer.references(unprovenObjects)
-        for changed in unproven { writer.u64(changed.provenValues) }
+        for changed in unproven { writer.u64(changed.hash) }
     }
 
     fileprivate init(decoding reader: inout ByteReader) throws(WireError) {
@@ -49,7 +49,7 @@ extension WorkloadHistory {
         }
         if try reader.bool() { provenShape = try reader.u64() }
         for object in try reader.references() {
-            unproven.append(ChangedObject(object: object, provenValues: try reader.u64()))
+            unproven.append(HashedValues(object: object, hash: try reader.u64()))
         }
     }
 }

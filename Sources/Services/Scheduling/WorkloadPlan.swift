@@ -7,9 +7,10 @@
 // - No step leaves fewer ready pods than promised (`replicas - maxUnavailable`), so a template whose pods never become
 //   ready stops the roll-out while the old pods go on serving.
 // - Pods with higher numbers than wanted are deleted, the highest first, once enough others are ready.
+// - An outdated pod that takes long to finish its queue jobs allows one more such pod meanwhile.
 // - Outdated pods that did not work when the change began are replaced first, and without waiting for new ones.
-// - A pod that is the leader of an election is replaced last, so that the leadership can pass only to a new pod; with
-//   `minReadySeconds`, see ``ElectionTrial``. A follower counts as ready if it is unready only because it is not the leader.
+// - A pod that is the leader of an election is replaced last, so that the leadership can pass only to a new pod; for a
+//   trial, see ``ElectionTrial``. A follower counts as ready if it is unready only because it is not the leader.
 // - Idle workers of a WorkQueue are deleted before busy ones. A busy worker whose number is above the wanted range
 //   stays in place of an idle one within the range, until it has been idle for a while.
 //
@@ -20,7 +21,7 @@ import Model
 struct WorkloadSight {
     /// The workload's pods.
     var pods: [PodRecord]
-    /// The cluster's members; only a DaemonSet needs them.
+    /// The cluster's members; only a DaemonSet and a drain need them.
     var nodes: [NodeView]
     /// Whether any pod has this name.
     var isTaken: (String) -> Bool
@@ -33,6 +34,8 @@ struct WorkloadSight {
     var isSpent: (PodRecord) -> Bool = { _ in false }
     /// The outdated pods that must stay for now.
     var spared: Set<String> = []
+    /// The number of replaced pods that are still busy with long queue jobs.
+    var lingering: Int = 0
 
     /// Whether a pod of a WorkQueue has a job. Other pods count as idle.
     enum Work: Int { case idle, betweenJobs, busy }
@@ -64,6 +67,9 @@ struct WorkloadPlan {
 
     /// The next step; nil if all is as wanted, or if the workload has to wait.
     static func next(_ workload: WorkloadRecord, _ sight: WorkloadSight) -> WorkloadStep? {
+        if let name = sight.podToMove(of: workload) {
+            return WorkloadStep(id: workload.id, number: workload.step, deletes: [name])
+        }
         let step =
             switch workload.definition.rules {
             case .rolling: rolling(workload, sight)
@@ -95,8 +101,8 @@ struct WorkloadPlan {
         if plan.pods.allSatisfy(\.isCurrent) { plan.keepBusyWorkers() }
         plan.dismissOutdated(sparing: sight.spared)
         let rolling = plan.pods.count { !$0.isCurrent && $0.number < workload.replicas }
-        plan.dismissSurplus(allowed: rolling > 0 ? workload.surge : 0)
-        plan.create(surge: min(workload.surge, rolling), sight.isTaken)
+        plan.dismissSurplus(allowed: (rolling > 0 ? workload.surge : 0) + sight.lingering)
+        plan.create(surge: min(workload.surge, rolling), lingering: sight.lingering, sight.isTaken)
         return plan.step
     }
 
@@ -151,12 +157,12 @@ struct WorkloadPlan {
     }
 
     /// Creates the wanted pods that are missing, then those of the surge.
-    private mutating func create(surge: Int, _ isTaken: (String) -> Bool) {
+    private mutating func create(surge: Int, lingering: Int, _ isTaken: (String) -> Bool) {
         let vacant = Set(standIns.values)
         step.creates = (0..<workload.replicas).filter { !isTaken(workload.podName($0)) && !vacant.contains($0) }
         let present = pods.count { $0.isCurrent && $0.number >= workload.replicas }
         let room = workload.replicas + workload.surge - pods.count - step.creates.count
-        var missing = min(surge - present, room)
+        var missing = min(surge - present, room) + lingering
         var number = workload.replicas
         while missing > 0, number <= WorkloadStep.highestNumber {
             if !isTaken(workload.podName(number)) {

@@ -87,8 +87,12 @@ public struct WorkloadDefinition: Hashable, Sendable {
     public var minReadySeconds: Int = 0
     /// How long a rollout may make no progress before it has failed.
     public var progressDeadlineSeconds: Int?
+    /// The manifest says `minReadySeconds: 0`, so its changes are not judged.
+    public var skipsTrial: Bool = false
+    /// The manifest of pods that take queue jobs names a grace period, though perhaps the default one.
+    public var setsGracePeriod: Bool = false
 
-    /// Whether one of these two is set, which needs feature level 7.
+    /// Whether one of the two times is set, which needs feature level 7.
     public var hasRolloutTimes: Bool { minReadySeconds > 0 || progressDeadlineSeconds != nil }
 
     /// The default limits are those of Kubernetes' Deployment.
@@ -275,10 +279,12 @@ public enum WorkloadCommand: Hashable, Sendable {
     /// Creates the workload or changes it to match the definition. Creates missing pods at once.
     case apply(WorkloadDefinition)
     case scale(WorkloadID, replicas: Int)
-    /// Returns to the template before the last change of the template.
+    /// Takes back the last change: see ``Rollback``. Below feature level 8, that of the template.
     case undo(WorkloadID)
     /// Returns to one of the earlier templates, counted from the oldest, if the workload still has this generation.
     case revert(WorkloadID, earlier: Int, generation: UInt64)
+    /// Returns to the state after the change with this number.
+    case revertToChange(WorkloadID, number: UInt64)
     /// Replaces all pods, under the same rules as a changed template.
     case restart(WorkloadID)
     /// Sent by the leader. Ignored if the workload has changed since the step was planned.

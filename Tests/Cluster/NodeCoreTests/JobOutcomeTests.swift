@@ -1,79 +1,107 @@
 import Model
 import Queues
-import Scheduling
 import Testing
 
 @testable import NodeCore
+@testable import Scheduling
 
 @Suite struct JobOutcomeTests {
     private var outcomes = JobOutcomes()
+    private var queues = QueueMachine()
+    private var now = MonotonicTime.zero
+    private static let new = RolloutSide.new(RolloutSide.Comparison())
+    private static let excused = RolloutSide.new(RolloutSide.Comparison(doOldJobsFail: true))
 
-    private mutating func report(updates: Int = 0, inheritsFault: Bool = false) -> Bool {
+    init() { _ = queues.apply(.put((1...20).map { _ in NewJob(tube: "t", body: []) }), index: 1, now: 0) }
+
+    private mutating func notice(_ side: RolloutSide = Self.new, updates: Int = 0) -> ContainerNotice.Kind? {
         var container = ContainerStatus(name: "worker", state: .running, ready: true)
         container.updateCount = updates
         let status = PodStatus(phase: .running, containers: [container])
         let report = PodReport(name: "p", uid: 1, generation: 1, node: NodeID(high: 1, low: 1), status: status)
-        return !outcomes.adding(to: report, isWatched: true, inheritsFault: inheritsFault, now: .zero).status
-            .recordedFindings.isEmpty
+        return outcomes.adding(to: report, side: side, queues).status.recordedFindings.notices.first?.kind
     }
 
     private mutating func fail(_ ids: UInt64...) {
-        for id in ids { outcomes.count(.bury(id: id, lease: 1, priority: 0), of: "p", now: .zero) }
+        for id in ids { outcomes.count(.bury(id: id, lease: 1, priority: 0), of: "p", in: queues, now: now) }
     }
 
-    /// For each new report, whether it has the notice.
-    private mutating func news(at seconds: Int64) -> [Bool] {
-        outcomes.takeNews(now: .zero + .seconds(seconds)).map { !$0.status.recordedFindings.isEmpty }
+    private mutating func succeed() {
+        outcomes.count(.pipeline([.delete(id: 9, lease: 1)]), of: "p", in: queues, now: now)
+    }
+    private mutating func finishElsewhere(_ id: UInt64) {
+        _ = queues.apply(.delete(id: id, lease: nil), index: 2, now: 0)
     }
 
-    @Test mutating func aFewBadJobsAreForgivenAndManyAreNot() {
-        _ = report()
-        fail(1, 1, 1, 2)
-        let few = [news(at: 0), news(at: 4), news(at: 5)]
-        #expect(few == [[true], [], [false]])
+    @Test mutating func aPodIsAtFaultOnceOthersFinishJobsAndItsOwnHaveAllFailed() {
+        var seen = [notice()]
+        fail(1, 1, 2)
+        finishElsewhere(20)
+        seen.append(notice())
         fail(3)
-        let many = [news(at: 6), news(at: 600)]
-        #expect(many == [[true], []])
+        seen.append(notice())
+        succeed()
+        seen.append(notice())
+        #expect(seen == [nil, .latestJobsFailed, .failingJobs, nil])
     }
 
-    @Test mutating func jobsThatFailedElsewhereCountOnlyInBulk() {
-        _ = report()
-        var seen: [Bool] = []
-        for id in 1...21 as ClosedRange<UInt64> {
-            outcomes.give(
-                [ReservedJob(id: id, tube: "t", priority: 0, ttrMilliseconds: 1, lease: 1, releases: 1, body: [])],
-                to: "p")
-            fail(id)
-            seen.append(report())
+    @Test mutating func failuresThatNoOldPodCanBeComparedWithHoldNothingUp() {
+        _ = notice()
+        fail(1, 2, 3, 4)
+        let undecided = notice()
+        _ = queues.apply(.purge(tube: "t"), index: 2, now: 0)
+        let news = outcomes.takeNews(queues).map(\.status.recordedFindings.isEmpty)
+        #expect(undecided == .latestJobsFailed && news == [true])
+    }
+
+    @Test(arguments: [false, true]) mutating func oldPodsThatFailTooExcuseAllButAConfirmedFault(failsAgain: Bool) {
+        _ = notice()
+        fail(1, 2, 3)
+        finishElsewhere(20)
+        now = now + .seconds(1)
+        if failsAgain { fail(4) }
+        _ = notice(Self.excused)
+        fail(5, 6, 7)
+        finishElsewhere(19)
+        let last = notice(Self.excused)
+        #expect(last == (failsAgain ? .failingJobs : nil))
+    }
+
+    @Test mutating func anOldPodReportsWhileItsLatestJobsFail() {
+        var seen = [notice(.old(isCompared: true))]
+        for succeeds in [true, true, false, false, false, true, true] {
+            if succeeds { succeed() } else { fail(1) }
+            seen.append(notice(.old(isCompared: true)))
         }
-        #expect(seen.firstIndex(of: true) == 20)
+        #expect(seen.map { $0 == .latestJobsFailed } == [false, false, false, false, true, true, true, false])
     }
 
-    @Test mutating func aPodAtFaultRestsLongerAfterEachFailure() {
-        _ = report()
+    @Test mutating func aPodRestsLongerAfterEachFailureOfAStreak() {
+        _ = notice()
         var rests: [Int64?] = []
         for id in 1...13 as ClosedRange<UInt64> {
             fail(id)
-            rests.append((0...999).first { !outcomes.isResting("p", now: .zero + .seconds($0)) })
+            let rest = (0...999 as ClosedRange<Int64>).first { !outcomes.isResting("p", now: now + .seconds($0)) }
+            rests.append(rest)
+            now = now + .seconds(rest ?? 0)
         }
         #expect(rests == [0, 0, 1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300])
     }
 
     @Test mutating func anInheritedFaultLastsUntilASuccess() {
-        let first = report(inheritsFault: true)
-        let idle = news(at: 600)
-        outcomes.count(.delete(id: 9, lease: 1), of: "p", now: .zero)
-        let later = news(at: 601)
-        #expect(first && idle.isEmpty && later == [false])
+        let first = notice(.new(RolloutSide.Comparison(inheritsFault: true)))
+        succeed()
+        let later = notice()
+        #expect(first == .failingJobs && later == nil)
     }
 
     @Test mutating func aSuccessCountsUntilTheNextUpdate() {
-        _ = report()
-        outcomes.count(.pipeline([.delete(id: 9, lease: 1)]), of: "p", now: .zero)
+        _ = notice()
+        succeed()
         fail(1, 2, 3)
-        let before = [report(), report(updates: 1)]
+        let before = [notice(), notice(updates: 1)]
         fail(4)
-        let after = [report(updates: 1), report(updates: 2)]
-        #expect(before == [false, false] && after == [true, false])
+        let after = [notice(updates: 1), notice(updates: 2)]
+        #expect(before == [nil, nil] && after == [.latestJobsFailed, nil])
     }
 }

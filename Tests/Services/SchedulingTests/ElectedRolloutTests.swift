@@ -6,6 +6,7 @@ import Wire
 @Suite struct ElectedRolloutTests {
     private func elected(probe: String, annotation: String? = nil, isOnlyLeaderReady: Bool) -> WorkloadFixture {
         var web = WorkloadFixture()
+        web.definition.skipsTrial = true
         web.definition.template.initContainers = [
             ContainerSpec(
                 name: "elector", image: "x",

@@ -12,7 +12,7 @@ import Wire
         -> WorkloadFixture
     {
         var web = WorkloadFixture()
-        web.definition.rules = rules
+        (web.definition.rules, web.definition.skipsTrial) = (rules, minReady == 0)
         (web.definition.minReadySeconds, web.definition.progressDeadlineSeconds) = (minReady, deadline)
         web.apply(replicas)
         web.settle()
@@ -23,7 +23,7 @@ import Wire
         web.workload?.history.changes.last?.verdict.state
     }
 
-    private func advice(_ web: WorkloadFixture) -> [String]? { web.workload?.advice { $0.containers[0].image }.command }
+    private func advice(_ web: WorkloadFixture) -> [String]? { web.advice }
 
     private func set(_ object: ConfigReference, to value: String, in web: inout WorkloadFixture) {
         web.world.apply(.applyConfig(ConfigObject(object, ["key": Array(value.utf8)]), seconds: 0))
@@ -114,7 +114,7 @@ import Wire
         web.settle()
         #expect(verdict(web) == (image == "loop" ? .failed : .complete))
         web.apply(2, image: "bad")
-        #expect(advice(web)?.last == (image == "loop" ? "v1" : "deployment/web"))
+        #expect(advice(web)?.last == (image == "loop" ? "1" : "deployment/web"))
     }
 
     @Test(arguments: [0, 5]) func anEmptyQueueDoesNotCompleteARolloutInTrouble(minReady: Int) {
@@ -175,7 +175,7 @@ import Wire
         set(settings, to: "new", in: &web)
         #expect(web.workload?.history.unprovenObjects == [settings])
         set(settings, to: "old", in: &web)
-        #expect(web.workload?.history.isReturn == true && web.workload?.undoRefusal != nil)
+        #expect(web.workload?.history.isReturn == true)
     }
 
     @Test func aLongerDeadlineWithdrawsTheFailure() {
@@ -241,21 +241,16 @@ import Wire
             ])
     }
 
-    @Test func aPlainUndoIsRefusedOnlyWhileValuesAloneAreRolledOut() throws {
+    @Test func aPlainUndoIsRefusedAfterASecret() throws {
         var web = configured()
         set(password, to: "hunter2", in: &web)
         var copy = web
-        #expect(web.world.apply(.workload(.undo(WorkloadFixture.id))).error?.message.hasPrefix("Secret db") == true)
+        #expect(web.world.apply(.workload(.undo(WorkloadFixture.id))).error?.message.contains("Secret db") == true)
         let record = try #require(web.workload)
         #expect(record.history.changes.last?.fields == ["Secret db: key"])
         #expect(web.world.apply(.workload(.revert(record.id, earlier: 0, generation: record.generation))) == .done)
         copy.settle()
-        #expect(copy.world.apply(.workload(.undo(record.id))) == .done)
-
-        var unproven = configured()
-        unproven.apply(3, image: "loop")
-        set(settings, to: "new", in: &unproven)
-        #expect(unproven.world.apply(.workload(.undo(record.id))) == .done)
+        #expect(copy.world.apply(.workload(.undo(record.id))).error?.message.contains("Secret db") == true)
     }
 
     @Test func theAdviceSkipsAnotherBadRelease() {
@@ -263,7 +258,7 @@ import Wire
         web.apply(3, image: "loop")
         #expect(advice(web) == ["rollout", "undo", "deployment/web"])
         web.apply(3, image: "bad")
-        #expect(advice(web) == ["rollout", "undo", "deployment/web", "--to-revision", "v1"])
+        #expect(advice(web) == ["rollout", "undo", "deployment/web", "--to-revision", "1"])
     }
 
     @Test func nothingIsRecordedBeforeLevel7AndTheSameManifestRestartsNothingAfter() {

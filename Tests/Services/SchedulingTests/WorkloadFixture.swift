@@ -25,6 +25,11 @@ struct WorkloadFixture {
     var confirmsUpdates = true
     /// How often the first container of each pod has crashed.
     var crashes: [String: Int] = [:]
+    /// The pods that are in a crash loop whatever their image, and the notices of pods.
+    var looping: Set<String> = []
+    var notices: [String: ContainerNotice.Kind] = [:]
+    /// The pods that do not end when they are asked to.
+    var slow: Set<String> = []
     var now = MonotonicTime(nanoseconds: 1_000_000_000_000)
     /// The lowest number of ready pods since the last call of ``settle(_:)``.
     private(set) var lowest = 0
@@ -44,6 +49,8 @@ struct WorkloadFixture {
 
     var pods: [PodRecord] { world.machine.pods(ownedBy: definition.id.owner) }
     var workload: WorkloadRecord? { world.machine.workload(definition.id) }
+
+    var advice: [String]? { workload.map { world.machine.advice(for: $0) { $0.containers[0].image }.command } }
 
     /// What the leader proposes now.
     mutating func plan() -> [WorkloadCommand] {
@@ -80,7 +87,7 @@ struct WorkloadFixture {
         if pod.isUnbound {
             return world.bind(pod.name, to: pod.spec.nodeName.flatMap { UInt64($0.dropFirst()) } ?? node ?? home)
         }
-        if pod.shouldStop { return report(pod, .pending, gone: true) }
+        if pod.shouldStop { return slow.contains(pod.name) ? () : report(pod, .pending, gone: true) }
         switch pod.spec.containers[0].image {
         case "done": report(pod, .failed)
         case "ok": report(pod, .succeeded)
@@ -101,6 +108,10 @@ struct WorkloadFixture {
             (status.containers[0].state, status.containers[0].ready) = (.waiting(reason: "CrashLoopBackOff"), false)
         case "jobs": status.add([ContainerNotice(container: "main", .failingJobs, "")])
         default: break
+        }
+        status.add(notices[pod.name].map { [ContainerNotice(container: "main", $0, "")] } ?? [])
+        if looping.contains(pod.name) {
+            (status.containers[0].state, status.containers[0].ready) = (.waiting(reason: "CrashLoopBackOff"), false)
         }
         var report = PodReport(
             name: pod.name, uid: pod.uid, generation: pod.generation, node: node, status: status, gone: gone)

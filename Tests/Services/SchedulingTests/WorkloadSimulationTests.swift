@@ -62,10 +62,15 @@ import Wire
             if pick(5) == 0 { underWay.append(command) }
             if pick(10) == 0 { return }
             let before = (ready: web.ready, bytes: SchedulingFixture.encoded(web.world.machine))
+            let moving = web.pods.count(where: \.moving)
             let result = web.world.apply(.workload(command))
+            // A drain moves an old pod without a substitute if no new one works.
+            let moved = max(0, web.pods.count(where: \.moving) - moving)
             if result == .unchanged { #expect(SchedulingFixture.encoded(web.world.machine) == before.bytes) }
             let promised = try #require(web.world.machine.workload(WorkloadFixture.id)).promised
-            #expect(web.ready >= min(before.ready, promised), "a step took more pods away than promised: \(command)")
+            #expect(
+                web.ready + moved >= min(before.ready, promised), "a step took more pods away than promised: \(command)"
+            )
         }
     }
 
@@ -73,6 +78,7 @@ import Wire
     @Test(arguments: seeds(6, bulk: 24, from: 1))
     func noStepBreaksThePromiseAndAllComesRight(seed: UInt64) throws {
         var run = Run(generator: SeededGenerator(seed: seed))
+        run.web.nodes = [1, 2, 3]
         run.web.definition.rules =
             [.rolling, .rolling, .ordered(OrderedRules(isParallel: seed % 8 < 4)), .recreate][Int(seed % 4)]
         if seed % 3 == 0 { (run.web.definition.minReadySeconds, run.web.definition.progressDeadlineSeconds) = (4, 8) }
@@ -108,6 +114,7 @@ import Wire
         seed.maxUnavailable = .percent(100)
         seed.seconds = 1_797_495_845
         (seed.minReadySeconds, seed.progressDeadlineSeconds) = (30, 600)
+        (seed.skipsTrial, seed.setsGracePeriod) = (true, true)
         seed.scaling = WorkerScaling(tube: "images", minimum: 1, maximum: 9, jobsPerWorker: 100)
         let schedule = try #require(CronSchedule("*/5 8-18 * * mon-fri"))
         let job = JobRules(parallelism: 3, backoffLimit: 0, isIndexed: true, deadlineSeconds: 60, keepSeconds: 0)
@@ -122,7 +129,7 @@ import Wire
             .apply(seed), .scale(id, replicas: 1_000), .undo(id), .restart(id),
             .take(WorkloadStep(id: id, number: 9, creates: [0, 17], deletes: ["web-3"])),
             .take(WorkloadStep(id: id, number: 9, nodes: ["n1", "n2"])), .revert(id, earlier: 3, generation: 7),
-            .adjust(id, replicas: 12, step: 99), .start(id, minute: 29_863_421),
+            .revertToChange(id, number: 12), .adjust(id, replicas: 12, step: 99), .start(id, minute: 29_863_421),
         ]
         let applied = rules.map { rules -> WorkloadCommand in
             seed.rules = rules

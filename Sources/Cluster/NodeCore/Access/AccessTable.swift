@@ -374,7 +374,8 @@ public enum AccessTable {
         case .mark(_, let mark, _): .claims([mark.isOrdered ? .nodes : .admin])
         case .giveUpAwaitedNodes: .claims([.admin])
         case .workload(.apply(let definition)): .claims([.pods] + definition.template.claims)
-        case .workload(.scale), .workload(.undo), .workload(.revert), .workload(.restart): .claims([.pods])
+        case .workload(.scale), .workload(.undo), .workload(.revert), .workload(.revertToChange), .workload(.restart):
+            .claims([.pods])
         // These commands are internal: nodes send them about themselves, and the leader about nodes and workloads.
         case .bind, .explain, .report, .reportVolumes, .nodeGone, .nodeDown, .nodeSilent, .retire, .workload(.take),
             .workload(.adjust),

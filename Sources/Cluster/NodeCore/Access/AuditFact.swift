@@ -171,7 +171,8 @@ public struct AuditFact: Hashable, Sendable {
         case .deleteService(let name): ("service.delete", name, true)
         case .workload(.apply(let definition)): ("workload.apply", definition.id.name, true)
         case .workload(.scale(let id, _)): ("workload.scale", id.name, true)
-        case .workload(.undo(let id)), .workload(.revert(let id, _, _)): ("workload.undo", id.name, true)
+        case .workload(.undo(let id)), .workload(.revert(let id, _, _)), .workload(.revertToChange(let id, _)):
+            ("workload.undo", id.name, true)
         case .workload(.restart(let id)): ("workload.restart", id.name, true)
         case .bind, .explain, .report, .nodeGone, .nodeDown, .nodeSilent, .workload(.take), .workload(.adjust),
             .workload(.start), .workload(.judge):

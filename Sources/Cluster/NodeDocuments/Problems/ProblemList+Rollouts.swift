@@ -8,7 +8,7 @@ extension ProblemList {
     var rolloutProblems: [Problem] {
         state.scheduling.workloads.compactMap { record in
             guard let change = troubledChange(of: record) else { return nil }
-            let advice: RolloutAdvice = record.advice(revision: revisionName)
+            let advice: RolloutAdvice = self.state.scheduling.advice(for: record, revision: revisionName)
             let state: String =
                 change.verdict.state == .failed ? "has failed to roll out" : "is stalled in the rollout of"
             let error: String? = self.state.scheduling.lastError(of: change.verdict)

@@ -51,7 +51,7 @@ extension ProblemList {
             }
             // After a change, the cause of a failing probe is more likely that change than the application.
             if let record = state.scheduling.workload(id), troubledChange(of: record) != nil {
-                let advice: RolloutAdvice = record.advice(revision: revisionName)
+                let advice: RolloutAdvice = state.scheduling.advice(for: record, revision: revisionName)
                 for i in faults.indices where faults[i].kind == .failingProbe {
                     (faults[i].remedy, faults[i].command) = (advice.remedy, advice.command)
                 }
