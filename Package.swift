@@ -108,8 +108,8 @@ let patterns = inFolder(
         .target(
             name: "Ambassador",
             dependencies: [
-                "CPlatform", "CResolver", "Model", "Wire", "Security", "EventLoop", "Transport", "Protocol", "Client",
-                "PatternKit",
+                "CPlatform", "CResolver", "Model", "Wire", "Security", "EventLoop", "Transport", "Queues", "Protocol",
+                "Client", "PatternKit",
             ]),
         .target(name: "Adapter", dependencies: ["Model", "Wire", "EventLoop", "Protocol", "PatternKit"]),
         .target(

@@ -226,8 +226,17 @@ package struct AmbassadorQueue: StrictCommand {
         // The containers of a pod may have different users.
         let isInPod: Bool = environment("COTERIE_POD") != nil || environment("KUBERNETES_SERVICE_HOST") != nil
         options.owner = isInPod ? nil : geteuid()
+        // Outside a Coterie pod, nobody would return the jobs of a killed ambassador, so the node runs the sessions.
+        let holder: UInt64? = ProgramIdentity.current.holder
+        // A new connection waits about a minute for an agent that restarts.
+        if holder != nil { options.retries = 20 }
         try SuppliedRun.run { [options] client, loop in
-            let route = ClusterRoute(client: client, service: "queue")
+            let route: any ServiceRoute =
+                if let holder {
+                    QueueRoute(loop: loop, client: client, holder: holder)
+                } else {
+                    ClusterRoute(client: client, service: "queue")
+                }
             return SuppliedRun(TCPAmbassador(loop: loop, options: options, route: route))
         }
     }

@@ -1,4 +1,4 @@
-// What the queue port needs from the rest of the agent: size limits, drain mode, and the other nodes.
+// What the queue port needs from the rest of the agent: size limits, drain mode, pods' links, and the other nodes.
 import Membership
 import Model
 import NodeCore
@@ -14,6 +14,10 @@ extension Agent {
             queueServer.jobSizeOfTube = { jobSize($0) }
         }
         queueServer.isCutOff = { [weak self] in self?.core.isCutOff(for: QueueServer.outcomeTimeout) ?? false }
+        broker.onQueueLink = { [weak self] stream, pod in self?.queueServer.serve(link: stream, of: pod) }
+        queueServer.knowsPermissions = { [weak self] pod in
+            self?.core.podNode(pod) != nil || self?.core.isCurrent == true
+        }
         queueServer.remoteTubes.peers = { [weak self] in
             guard let self else { return nil }
             let others = core.membership.members.filter {

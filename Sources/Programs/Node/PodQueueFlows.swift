@@ -1,5 +1,5 @@
-// Counts the commands that a pod sends in beanstalkd's protocol. The queue ambassador only relays their bytes, so the
-// node is the one that sees them refused.
+// Counts the commands that a pod sends in beanstalkd's protocol. The node does that, and not the queue ambassador,
+// because an ambassador without a holder number only relays their bytes.
 import Model
 import NodeCore
 import Protocol

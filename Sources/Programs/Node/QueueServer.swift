@@ -1,5 +1,6 @@
-// Serves the beanstalkd protocol, on the node's queue port and for pods through their socket. Each connection has a
-// ``BeanstalkSession``, whose commands take the same path as those of other clients.
+// Serves the beanstalkd protocol, on the node's queue port and for ambassadors. Each connection has a
+// ``BeanstalkSession``, whose commands take the same path as those of other clients. The ambassador in a pod runs its
+// sessions itself, and sends only their requests: see ``PodQueueLink``.
 import EventLoop
 import Glibc
 import Model
@@ -8,17 +9,41 @@ import Protocol
 import Queues
 import Transport
 
+/// Gets the results of the commands and reads that it has given to the ``QueueServer``.
+protocol QueueClient: AnyObject {
+    var authority: Authority { get }
+    var address: String { get }
+    func completed(_ asked: UInt64, _ result: Result<StateResult, CoterieError>)
+    func readReady(_ asked: UInt64, _ error: CoterieError?)
+}
+
+extension BeanstalkSession.Outcome {
+    init(_ result: Result<StateResult, CoterieError>) {
+        switch result {
+        case .success(.queue(let value)): self = .result(value)
+        case .failure(let error) where [.busy, .tooLarge, .notAllowed].contains(error.code):
+            self = .result(.refused(error.code, error.message))
+        case .success, .failure: self = .unavailable
+        }
+    }
+}
+
 final class QueueServer {
     static let connectionLimit = 20_000
     /// If a command has no outcome after this time, its connection is closed, because it is unknown whether the command
     /// was executed.
     static let outcomeTimeout = TimeSpan.seconds(5)
+    /// The most bytes of large frames that may have partly arrived on all links. Beyond it, a link closes and its
+    /// ambassador tries again, so that pods cannot fill the agent's memory.
+    static let partialFrameLimit: Int = 256 << 20
 
     private let loop: EventLoop
     private let startedAt: MonotonicTime
     private var listener: Listener?
     private var connections: [UInt64: QueueConnection] = [:]
-    private var asked: [UInt64: QueueConnection] = [:]
+    private var links: [UInt64: PodQueueLink] = [:]
+    var partialFrameBytes: Int = 0
+    private var asked: [UInt64: any QueueClient] = [:]
     private var nextConnection: UInt64 = 1
     let holders: ConnectionHolders
     private var nextID: UInt64 = 1
@@ -70,6 +95,8 @@ final class QueueServer {
 
     /// Whether this node has had no leader for ``outcomeTimeout``, or cannot work with it.
     var isCutOff: (() -> Bool)?
+    /// Whether the node can judge the requests of this pod. A restarted one must first catch up with the log.
+    var knowsPermissions: ((String) -> Bool)?
     var onInput: ((NodeInput) -> Void)?
     /// A connection of another user of this machine was refused.
     var onRefused: (() -> Void)?
@@ -116,12 +143,26 @@ final class QueueServer {
         let connection = QueueConnection(
             server: self, number: number, stream: stream, holder: holder,
             session: SessionID(using: &random), authority: authority)
-        if case .pod(let pod) = authority {
-            podFlows[pod] = podFlows[pod] ?? PodQueueFlows()
-            connection.flows = podFlows[pod]
-        }
+        if case .pod(let pod) = authority { connection.flows = flows(of: pod) }
         connections[number] = connection
         connection.begin(pending)
+    }
+
+    /// Serves a stream of ``QueueLinkMessage``s.
+    func serve(link stream: SecureStream, of pod: String) {
+        guard !isDraining, links.count < QueueServer.connectionLimit else { return stream.close() }
+        let number: UInt64 = nextHolder().connection
+        statistics.totalConnections += 1
+        let link: PodQueueLink = PodQueueLink(
+            server: self, number: number, stream: stream, pod: pod, flows: flows(of: pod))
+        links[number] = link
+        link.begin()
+    }
+
+    private func flows(of pod: String) -> PodQueueFlows {
+        let flows: PodQueueFlows = podFlows[pod] ?? PodQueueFlows()
+        podFlows[pod] = flows
+        return flows
     }
 
     /// Returns a new connection number, and a unique holder id under which that connection reserves jobs.
@@ -138,7 +179,7 @@ final class QueueServer {
 
     // MARK: - Used by connections
 
-    fileprivate func submit(_ command: ClientCommand, for connection: QueueConnection) -> UInt64 {
+    func submit(_ command: ClientCommand, for connection: any QueueClient) -> UInt64 {
         let id = nextID
         nextID += 1
         asked[id] = connection
@@ -156,7 +197,7 @@ final class QueueServer {
         return id
     }
 
-    fileprivate func read(_ query: BeanstalkSession.Query, for connection: QueueConnection) -> UInt64 {
+    func read(_ query: BeanstalkSession.Query, for connection: any QueueClient) -> UInt64 {
         let id = nextID
         nextID += 1
         asked[id] = connection
@@ -178,27 +219,32 @@ final class QueueServer {
         }
     }
 
-    fileprivate func endWait(_ id: UInt64) { onInput?(.endWait(id)) }
+    func endWait(_ id: UInt64) { onInput?(.endWait(id)) }
 
-    fileprivate func abandon(_ id: UInt64) {
+    func abandon(_ id: UInt64) {
         if asked.removeValue(forKey: id) != nil { onInput?(.cancelLocal(id)) }
     }
 
-    /// Submits a command for a connection that is gone, in the name of this agent. The outcome is ignored.
-    fileprivate func submitLast(_ command: ClientCommand) {
+    /// Submits a command for a connection that is gone. Without a `client`, it is in the name of this agent, and the
+    /// outcome is ignored.
+    @discardableResult
+    func submitLast(_ command: ClientCommand, for client: (any QueueClient)? = nil) -> UInt64 {
         let id = nextID
         nextID += 1
+        asked[id] = client
         if case .queue = command.command { reads.connectionClosed(id) }
         drain?.lastWords.insert(id)
-        onInput?(.local(id, command, .operator))
+        onInput?(.local(id, command, client?.authority ?? .operator))
+        return id
     }
 
-    fileprivate func take(_ counts: BeanstalkCounts) { statistics.commands += counts }
+    func take(_ counts: BeanstalkCounts) { statistics.commands += counts }
 
-    fileprivate func replace(_ old: ConnectionUse?, by new: ConnectionUse?) { statistics.replace(old, by: new) }
+    func replace(_ old: ConnectionUse?, by new: ConnectionUse?) { statistics.replace(old, by: new) }
 
-    fileprivate func closed(_ number: UInt64) {
+    func closed(_ number: UInt64) {
         connections[number] = nil
+        links[number] = nil
         if drain != nil { loop.beforeWaiting { [weak self] in self?.advanceDraining() } }
     }
 
@@ -215,7 +261,7 @@ final class QueueServer {
     /// The address of the client whose command has this number.
     func address(of id: UInt64) -> String { asked[id]?.address ?? "" }
 
-    fileprivate func outcome(of query: BeanstalkSession.Query, by authority: Authority) -> BeanstalkSession.Outcome {
+    func outcome(of query: BeanstalkSession.Query, by authority: Authority) -> BeanstalkSession.Outcome {
         if query == .stats { measure() }
         var statistics = statistics
         if query.isAboutTubeUse { statistics.add(remoteTubes.tubes) }
@@ -246,6 +292,8 @@ final class QueueServer {
         drain = Drain(timer: timer, cutAt: loop.now + QueueServer.drainTime, then: then)
         listener?.closeAfterAccepting()
         listener = nil
+        // A link loses nothing with its end: its ambassador asks the next agent.
+        for link in links.values { link.close() }
         for connection in Array(connections.values) { connection.beginDraining() }
         timer.start(every: .milliseconds(25)) { [weak self] in self?.advanceDraining() }
         // Without connections, draining ends in this turn of the loop, but after this method has returned.
@@ -277,6 +325,7 @@ final class QueueServer {
         listener?.close()
         listener = nil
         for connection in connections.values { connection.close() }
+        for link in links.values { link.close() }
     }
 
     func stop() {
@@ -288,7 +337,7 @@ final class QueueServer {
 }
 
 /// One connection. ``BeanstalkSession`` implements the protocol; this class moves bytes and outcomes.
-final class QueueConnection {
+final class QueueConnection: QueueClient {
     private weak var server: QueueServer?
     private let number: UInt64
     private let stream: SecureStream
@@ -298,8 +347,8 @@ final class QueueConnection {
     /// Detects the client's close while a reserve waits and reading from the stream is paused.
     private var endWatcher: EndWatcher?
     private let clientSession: SessionID
-    fileprivate let authority: Authority
-    fileprivate let address: String
+    let authority: Authority
+    let address: String
     private var sequence: UInt64 = 0
     /// The command or query under way: its id in the session, its id at the server, and the query if it is one.
     private var underWay: (id: UInt64, asked: UInt64, query: BeanstalkSession.Query?)?
@@ -479,15 +528,7 @@ final class QueueConnection {
         underWay = nil
         outcomeDue = nil
         if let command = flowCommand.take() { flows?.count(command, result) }
-        let outcome: BeanstalkSession.Outcome
-        switch result {
-        case .success(.queue(let value)): outcome = .result(value)
-        case .success: outcome = .unavailable
-        case .failure(let error) where [.busy, .tooLarge, .notAllowed].contains(error.code):
-            outcome = .result(.refused(error.code, error.message))
-        case .failure: outcome = .unavailable
-        }
-        turn { $0.complete(current.id, with: outcome) }
+        turn { $0.complete(current.id, with: BeanstalkSession.Outcome(result)) }
     }
 
     func readReady(_ asked: UInt64, _ error: CoterieError?) {

@@ -54,6 +54,8 @@ final class StreamBroker {
     var onScatterStream: ((String, FrameLink, Authority) throws(CoterieError) -> Bool)?
     /// Receives streams that speak the queue protocol, from pods and clients.
     var onQueueStream: ((SecureStream, [UInt8], Authority) -> Void)?
+    /// Receives a stream of ``QueueLinkMessage``s, with the name of its pod.
+    var onQueueLink: ((SecureStream, String) -> Void)?
 
     /// Listeners by `POD/SERVICE`.
     private var listeners: [String: FrameLink] = [:]
@@ -199,6 +201,12 @@ final class StreamBroker {
             link.send(kind: FrameKind.connected.rawValue)
             let (stream, pending) = link.becomeRaw()
             onQueueStream?(stream, pending, authority)
+            return
+        }
+        if service == QueueLinkMessage.service, case .pod(let pod) = authority {
+            link.send(kind: FrameKind.connected.rawValue)
+            // An ambassador sends nothing before it is connected, so no bytes are pending.
+            onQueueLink?(link.becomeRaw().stream, pod)
             return
         }
         if service == ImageMessage.service {

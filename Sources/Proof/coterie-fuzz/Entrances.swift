@@ -147,6 +147,7 @@ private let frames: [[UInt8]] =
     for piece in [bytes[..<middle], bytes[middle...]] {
         decoder.feed(piece)
         while let frame = try? decoder.next() {
+            _ = try? QueueLinkMessage(frame)
             switch FrameKind(rawValue: frame.kind) {
             case .hello: _ = try? Hello(decoding: frame.payload)
             case .welcome: _ = try? Welcome(decoding: frame.payload)

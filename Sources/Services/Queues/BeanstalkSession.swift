@@ -11,7 +11,7 @@
 //
 // The driver calls ``tick(now:)`` before it passes in bytes or outcomes, and at ``nextDeadline``. After each call it
 // carries out ``takeActions()``. When the connection is gone and ``mayHoldJobs`` is true, the driver proposes
-// ``QueueCommand/releaseHolder(_:)``.
+// ``QueueCommand/releaseHolder(_:)``, or ``jobReturns`` if other connections have the same holder.
 import Model
 import Wire
 
@@ -19,7 +19,7 @@ import Wire
 public struct ConnectionUse: Sendable, Hashable {
     var isProducer: Bool
     var isWorker: Bool
-    var isWaiting: Bool
+    public var isWaiting: Bool
     var usedTube: String
     var watchedTubes: [String]
 }
@@ -242,6 +242,9 @@ public struct BeanstalkSession: Sendable {
 
     /// Whether ``holder`` may have jobs reserved, so that the driver must release them when the connection is gone.
     public var mayHoldJobs: Bool { !held.isEmpty || isReserveUnknown || isReserving }
+
+    /// The commands that return this connection's jobs, and no others of its holder.
+    public var jobReturns: [QueueCommand] { held.returns }
 
     /// Whether the client only waits for a job, so that it loses nothing with its connection.
     public var isWaitingIdly: Bool { isWaiting && held.isEmpty }

@@ -8,6 +8,7 @@ struct HeldJobs: Sendable {
         var lease: UInt64
         var end: MonotonicTime
         var ttr: TimeSpan
+        var reserves: UInt32
     }
 
     private struct End: Sendable, Comparable {
@@ -30,9 +31,21 @@ struct HeldJobs: Sendable {
         set { if newValue == nil { jobs[id] = nil } }
     }
 
+    /// The commands that return the jobs after their client has gone. Any one of several jobs may have crashed the client,
+    /// so their first attempts do not count, as after ``QueueCommand/releaseHolder(_:)``.
+    var returns: [QueueCommand] {
+        let failure: JobFailure = JobFailure(
+            exitCode: nil, reason: "its worker closed the connection without finishing it")
+        return jobs.sorted { $0.key < $1.key }.map { id, job in
+            jobs.count > 1 && job.reserves <= QueuedJob.lossesOfSuspect
+                ? .giveBack(id: id, lease: job.lease, delayMilliseconds: 0)
+                : .fail(id: id, lease: job.lease, failure, delayMilliseconds: 0)
+        }
+    }
+
     mutating func add(_ job: ReservedJob, now: MonotonicTime) {
         let ttr = TimeSpan.milliseconds(Int64(clamping: job.ttrMilliseconds))
-        jobs[job.id] = Held(lease: job.lease, end: now + ttr, ttr: ttr)
+        jobs[job.id] = Held(lease: job.lease, end: now + ttr, ttr: ttr, reserves: job.reserves)
         insertEnd(End(at: now + ttr, id: job.id))
     }
 
