@@ -50,6 +50,7 @@ public final class RedisAmbassador: ProgressSource {
         topology.onServerFailed = { [weak self] server in self?.each { $0.serverFailed(server) } }
         topology.onMasterMoved = { [weak self] wasDemoted in self?.each { $0.masterMoved(wasDemoted: wasDemoted) } }
         topology.onTableChange = { [weak self] in self?.checkPolicy() }
+        topology.writeHold.onChange = { [weak self] in self?.each { $0.writeHoldChanged() } }
         topology.start()
     }
 

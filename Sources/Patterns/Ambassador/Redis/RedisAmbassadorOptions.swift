@@ -53,7 +53,8 @@ public struct RedisAmbassadorOptions: Sendable {
     public var sentinelUsername: String?
     public var sentinelPassword: String?
     public var connectTimeout: TimeSpan = .seconds(1)
-    /// How long a command waits for a master that cannot be reached, before the client gets an error.
+    /// How long a command waits for a master that cannot be reached, before the client gets an error. Writes
+    /// wait as long for the switch to a promoted replica.
     public var masterWait: TimeSpan = .seconds(3)
     public var healthInterval: TimeSpan = .seconds(1)
     /// Limit of connected clients. A further client gets an error, and its connection is closed.

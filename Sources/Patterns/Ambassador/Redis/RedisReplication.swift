@@ -23,6 +23,8 @@ struct RedisReplicationInfo: Equatable {
 
     var role: Role
     var position: ReplicationPosition
+    /// The replication id that the server had before its last promotion.
+    var previousID: String
     /// The replicas that a master lists as online; at most 64.
     var replicas: [Endpoint]
 
@@ -30,6 +32,7 @@ struct RedisReplicationInfo: Equatable {
     init?(_ text: String) {
         let fields = infoFields(text)
         position = ReplicationPosition(id: String(fields["master_replid"] ?? ""), offset: 0)
+        previousID = String(fields["master_replid2"] ?? "")
         replicas = []
         switch fields["role"] {
         case "master":
@@ -60,6 +63,10 @@ struct RedisReplicationInfo: Equatable {
         default: return nil
         }
     }
+
+    /// True if the server is a master that continues `master`'s replication stream. A replica that has merely restarted
+    /// without its `replicaof` is a master too, but of a stream of its own.
+    func isPromoted(from master: RedisReplicationInfo) -> Bool { role == .master && previousID == master.position.id }
 
     /// True if the server is a master, or a replica of another replication stream. Unlike a lagging replica, such a
     /// server will never catch up.

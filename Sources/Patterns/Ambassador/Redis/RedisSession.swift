@@ -66,8 +66,10 @@ final class RedisSession {
     /// True while the client's next command has to wait (a stall). A read may wait for the master's replication offset.
     /// A write or a change of the connection's state waits until replicas have answered all earlier reads. Otherwise
     /// such a read could see the later write or, if it has to be resent, run in the wrong database or inside a
-    /// transaction.
+    /// transaction. A write also waits during a ``RedisWriteHold``.
     private var isStalled = false
+    /// True if the stalled command has met a ``RedisWriteHold``.
+    private var isHeld: Bool = false
     /// Ensures that a read waits for the master's offset only once. Other clients may keep writing, and the read would
     /// otherwise never proceed.
     var hasWaitedForOffset: Bool = false
@@ -195,6 +197,12 @@ final class RedisSession {
             refuse("coterie: \(why)", code: "ERR")
             return true
         }
+        // A transaction is held from its start, so that all of it goes to the new master. A tunnel may carry writes.
+        if route.mayWrite || route == .tunnel || (next.isPinned && !router.isPinned) {
+            // After a hold, the connection to a `--master` address may still have to show that it leads to the master.
+            isHeld = topology.writeHold.isActive || (isHeld && master?.openOwnRequests ?? 0 > 0)
+            if isHeld { return false }
+        }
         let showsData: Bool = route == .read || route == .master(mayWrite: false) && !arguments.isStatelessHandshake
         if slots.replicaReads > 0 {
             // Replicas have open reads, so stall if the connection's state is changing or this command would change it.
@@ -266,6 +274,10 @@ final class RedisSession {
             client.pauseReading()
         }
         return true
+    }
+
+    func writeHoldChanged() {
+        if case .tunnel(let tunnel) = mode { tunnel.isHeld = topology.writeHold.isActive } else { flushAll() }
     }
 
     private func maySilenceMaster(_ arguments: RedisArguments) -> Bool {

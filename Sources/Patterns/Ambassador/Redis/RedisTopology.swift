@@ -17,6 +17,10 @@ final class RedisServer {
     fileprivate(set) var isSilent: Bool = false
     /// The earliest time at which client connections check this replica again, after one of them found it lagging.
     var nextCheck: MonotonicTime = .zero
+    /// Whether the server's last answer was that of a replica. Unlike `info`, this outlasts a lost connection.
+    fileprivate var wasReplica: Bool = false
+    /// Whether a lost control connection may be opened again before the next interval, which is allowed once in each.
+    fileprivate var mayRedial: Bool = false
     fileprivate var control: RedisControl?
     fileprivate var loginError: String?
     fileprivate var asked: MonotonicTime?
@@ -44,6 +48,7 @@ final class RedisTopology {
     private(set) var servers: [RedisServer] = []
     private(set) var master: RedisServer?
     let probe: RedisOffsetProbe
+    let writeHold: RedisWriteHold
     /// Why the Redis deployment is not supported, in which case all data commands are refused. Nil if it is supported.
     private(set) var unsupported: String?
     private var tableFrom: RedisServer?
@@ -51,7 +56,8 @@ final class RedisTopology {
 
     private var sentinel: RedisControl?
     private var sentinelAsked: MonotonicTime?
-    private var subscription: RedisControl?
+    /// A subscription at every Sentinel, because only the one that leads a failover announces its steps.
+    private var subscriptions: [Endpoint: RedisControl] = [:]
     private var nextSentinel = 0
     /// The problems that were already logged, so that each is logged only once. `sentinelProblems` is cleared when a
     /// Sentinel names the master, and `masterProblems` when the master answers.
@@ -80,6 +86,7 @@ final class RedisTopology {
         generator = SeededGenerator(seed: seed)
         timer = LoopTimer(loop: loop)
         probe = RedisOffsetProbe(loop: loop, maxLag: options.maxLag)
+        writeHold = RedisWriteHold(loop: loop, limit: options.masterWait, report: report)
         tls = options.tls.map { ClientTLS($0) }
         credentials = options.password.map { password in options.username.map { [$0, password] } ?? [password] } ?? []
     }
@@ -102,8 +109,9 @@ final class RedisTopology {
         stopped = true
         timer.close()
         probe.close()
+        writeHold.close()
         sentinel?.close()
-        subscription?.close()
+        for subscription in subscriptions.values { subscription.close() }
         for server in servers { server.control?.close() }
         onMasterChange = nil
         onServerFailed = nil
@@ -210,7 +218,10 @@ final class RedisTopology {
         guard !stopped else { return }
         if case .sentinel(let endpoints, let name) = options.servers { askSentinel(endpoints, name) }
         forgetTheLost()
-        for server in servers { ask(server) }
+        for server in servers {
+            server.mayRedial = true
+            ask(server)
+        }
         chooseMaster()
     }
 
@@ -233,7 +244,12 @@ final class RedisTopology {
             control.onClose = { [weak self, weak server] error in
                 guard let self, let server else { return }
                 if server.control?.hasReplied == true { server.isSilent = false }
+                // Sentinel closes a replica's connections as it promotes it, so the replica's role is needed at once.
+                let asksAgain: Bool = server !== master && server.info != nil && server.mayRedial
                 failed(server, error.message)
+                guard asksAgain, !stopped else { return }
+                server.mayRedial = false
+                ask(server)
             }
             server.control = control
             server.loginError = nil
@@ -295,6 +311,11 @@ final class RedisTopology {
         }
         server.info = info
         server.lastSeen = loop.now
+        // Only the change of role counts, so that a detached replica or a stray master delays no later write.
+        if server.wasReplica, server !== master, let current = master?.info, info.isPromoted(from: current) {
+            writeHold.begin(because: "\(server.endpoint) was promoted")
+        }
+        server.wasReplica = info.role != .master
         if server === master {
             masterProblems = []
             if info.role == .master {
@@ -336,7 +357,9 @@ final class RedisTopology {
         let hasMoved: Bool = wasDemoted || (masterID != nil && masterID != info.position.id)
         masterID = info.position.id
         if wasDemoted { report("ambassador: \(master.endpoint) leads to a master again") }
-        if hasMoved { onMasterMoved?(wasDemoted) }
+        guard hasMoved else { return }
+        onMasterMoved?(wasDemoted)
+        writeHold.end()
     }
 
     private func learnTable(_ server: RedisServer) {
@@ -416,11 +439,14 @@ final class RedisTopology {
         if !first { report("ambassador: the master is \(server.endpoint) now") }
         ask(server)
         onMasterChange?()
+        // The hold ends last, when no session has a connection to the old master any more.
+        writeHold.end()
     }
 
     private func askSentinel(_ endpoints: [Endpoint], _ name: String) {
         guard !endpoints.isEmpty else { return }
         let now = loop.now
+        for endpoint in endpoints where subscriptions[endpoint] == nil { subscribe(endpoint, name) }
         if let asked = sentinelAsked {
             if now - asked < .seconds(1) { return }
             sentinelFailed("it does not answer")
@@ -430,9 +456,13 @@ final class RedisTopology {
             let control = connect(toSentinel: endpoint)
             control.onClose = { [weak self] error in self?.sentinelFailed(error.message) }
             sentinel = control
-            subscribe(endpoint, name)
         }
         sentinelAsked = now
+        askForMaster(name)
+        askForReplicas(name)
+    }
+
+    private func askForMaster(_ name: String) {
         sentinel?.ask(["SENTINEL", "get-master-addr-by-name", name]) { [weak self] result in
             guard let self, case .success(let value) = result else { return }
             guard let items = value.items, items.count == 2, let endpoint = RedisTopology.endpoint(items[0], items[1])
@@ -447,6 +477,9 @@ final class RedisTopology {
             sentinelProblems = []
             setMaster(server(endpoint))
         }
+    }
+
+    private func askForReplicas(_ name: String) {
         sentinel?.ask(["SENTINEL", "replicas", name]) { [weak self] result in
             guard let self, case .success(let value) = result else { return }
             sentinelAsked = nil
@@ -478,19 +511,19 @@ final class RedisTopology {
     }
 
     private func subscribe(_ endpoint: Endpoint, _ name: String) {
-        subscription?.close()
         let control = connect(toSentinel: endpoint)
-        subscription = control
-        control.onClose = { [weak self] _ in self?.subscription = nil }
-        control.ask(["SUBSCRIBE", "+switch-master"]) { _ in }
+        subscriptions[endpoint] = control
+        control.onClose = { [weak self] _ in self?.subscriptions[endpoint] = nil }
+        // Each channel has its own command, because a Sentinel's user may be allowed only some of them.
+        for channel in SentinelEvent.channels { control.ask(["SUBSCRIBE", channel]) { _ in } }
         control.onMessage = { [weak self] message in
-            // ["message", "+switch-master", "NAME OLD-IP OLD-PORT NEW-IP NEW-PORT"]
-            guard let self, let items = message.items, items.count == 3, let text = items[2].text else { return }
-            let words = text.split(separator: " ")
-            guard words.count == 5, words[0] == name, let port = UInt16(words[4]),
-                let endpoint = Endpoint(host: String(words[3]), port: port)
-            else { return }
-            setMaster(server(endpoint))
+            guard let self, let event = SentinelEvent(message, masterName: name) else { return }
+            switch event {
+            case .selected(let replica):
+                if replica != master?.endpoint { writeHold.begin(because: "Sentinel is promoting \(replica)") }
+            // Only one connection names the master, so that an earlier answer cannot overtake a later one.
+            case .switched: askForMaster(name)
+            }
         }
     }
 
@@ -500,6 +533,7 @@ final class RedisTopology {
         {
             report(problem)
         }
+        if let sentinel { subscriptions.removeValue(forKey: sentinel.endpoint)?.close() }
         sentinel?.close()
         sentinel = nil
         sentinelAsked = nil

@@ -45,6 +45,10 @@ final class RedisTunnel {
     private let onTraffic: () -> Void
     private var filter = RedisRequestFilter()
     private var hasFailed = false
+    /// While true, no request is read, because any of them may be a write.
+    var isHeld: Bool = false {
+        didSet { updateReading() }
+    }
 
     init(client: ByteStream, server: SecureStream, policy: @escaping () -> RedisPolicy, onTraffic: @escaping () -> Void)
     {
@@ -59,7 +63,7 @@ final class RedisTunnel {
         client.onBytes = { [weak self] bytes in self?.forward(bytes) }
         client.onEnd = { [weak self] in self?.server.shutdown() }
         client.onDrain = { [weak self] in self?.server.resumeReading() }
-        server.onDrain = { [weak self] in self?.client.resumeReading() }
+        server.onDrain = { [weak self] in self?.updateReading() }
         server.receive { [weak self] bytes in
             guard let self else { return }
             onTraffic()
@@ -81,6 +85,10 @@ final class RedisTunnel {
     }
 
     func close() { server.close() }
+
+    private func updateReading() {
+        if isHeld || server.isCongested { client.pauseReading() } else { client.resumeReading() }
+    }
 
     private func forward(_ bytes: UnsafeRawBufferPointer) {
         guard !hasFailed else { return }
