@@ -88,10 +88,10 @@ package struct LogsCommand: ParsableCommand {
                 }
             }
             try await logs.showHistory()
-            if !stored { try await logs.showRunningPods() }
+            if !stored { try await logs.live.show() }
             if request.follows { try await logs.follow() }
-            if logs.isCut { throw Invocation.Exit(code: 1) }
-            if !logs.hasShown, request.tail != 0 { writeError("coterie: no lines match") }
+            if logs.live.isCut { throw Invocation.Exit(code: 1) }
+            if !logs.hasShown, !logs.live.hasShown, request.tail != 0 { writeError("coterie: no lines match") }
         }
     }
 

@@ -1,5 +1,4 @@
-// The part of `coterie logs` that reads the cluster's log store. The logs of running pods that send nothing to the
-// store are read from their nodes.
+// The part of `coterie logs` that reads the cluster's log store. ``LiveLogs`` reads the pods that send nothing there.
 import CentralLogs
 import Client
 import CommandKit
@@ -41,16 +40,10 @@ final class StoredLogs {
     private let loop: EventLoop
     private var recent: (newer: Set<Int>, older: Set<Int>) = ([], [])
     private var reportedNodes: Set<String> = []
-    /// By `POD/CONTAINER`: the time of the last line shown from the log store (`lastStored`), and of the last line read
-    /// directly from the pod's node (`lastLive`).
-    private var lastStored: [String: String] = [:]
-    private var lastLive: [String: String] = [:]
-    private var watched: Set<String> = []
+    let live: LiveLogs
     private var marks = ""
-    /// Whether a line was shown.
+    /// Whether a stored line was shown.
     private(set) var hasShown = false
-    /// Whether the log of a running pod has broken off.
-    private(set) var isCut: Bool = false
     /// A message that is printed on standard error before the first line.
     var notice: String?
 
@@ -58,6 +51,7 @@ final class StoredLogs {
         self.request = request
         self.client = client
         self.loop = loop
+        live = LiveLogs(request, client, loop)
     }
 
     /// Shows the lines that are stored now.
@@ -113,13 +107,13 @@ final class StoredLogs {
         for line in lines {
             let name = line.string("pod") + "/" + line.string("container")
             let time = line.string("time")
-            guard !watched.contains(name), time > lastLive[name] ?? "" else { continue }
+            guard !live.covers(name, at: time) else { continue }
             if request.follows {
                 let hash: Int = "\(name) \(time) \(line.int("offset"))".hashValue
                 guard !recent.older.contains(hash), recent.newer.insert(hash).inserted else { continue }
                 if recent.newer.count >= StoredLogs.remembered { recent = ([], recent.newer) }
             }
-            lastStored[name] = time
+            live.noteStored(name, at: time)
             if let notice, !hasShown { writeError("coterie: \(notice)") }
             hasShown = true
             if Invocation.options.json {
@@ -132,67 +126,5 @@ final class StoredLogs {
             out += (request.showsTimes ? time + " " : "") + line.string("text") + "\n"
         }
         if !out.isEmpty { writeOut(out) }
-    }
-
-    // MARK: - Pods without a sidecar
-
-    /// Shows the logs of the selected pods that send nothing to the log store, by reading them from the pods' nodes.
-    /// With `--follow`, returns at once and continues in the background.
-    func showRunningPods() async throws(CoterieError) {
-        let query = try LogQuery(request.query)
-        for pod in try await client.query(.pods).list("items") {
-            let row = PodRow(document: pod)
-            let spec: JSONValue = pod["spec"] ?? .null
-            let containers: [JSONValue] = spec.list("initContainers") + spec.list("containers")
-            let words = containers.flatMap { $0.list("command") + $0.list("args") }.compactMap(\.stringValue)
-                .flatMap { $0.split { " ='\"\n".contains($0) } }
-            let isShipped: Bool = zip(words, words.dropFirst()).contains { $0 == "--to" && $1 == "coterie:" }
-            guard !isShipped, query.selects(StoredLogs.source(of: row)) else { continue }
-            for container in containers.map({ $0.string("name") }) where request.container ?? container == container {
-                let shown = LoopFuture(on: loop) { [self] () throws(CoterieError) in await watch(row.name, container) }
-                if !request.follows { try await shown.value() }
-            }
-        }
-    }
-
-    private static func source(of pod: PodRow) -> LogSource {
-        var workloads: [String] = pod.owner.map { ["\($0.kind.lowercased())/\($0.name)"] } ?? []
-        // A CronJob's Jobs are named after the CronJob, followed by a dash and a number.
-        if let owner = pod.owner, owner.kind == "Job", let dash = owner.name.lastIndex(of: "-"),
-            UInt64(owner.name[dash...].dropFirst()) != nil
-        {
-            workloads.append("cronjob/" + owner.name[..<dash])
-        }
-        let labels = (pod.document["metadata"]?["labels"]?.objectValue ?? []).map {
-            ($0.key, $0.value.stringValue ?? "")
-        }
-        return LogSource(
-            pod: pod.name, node: pod.node, workloads: workloads, labels: Dictionary(labels, uniquingKeysWith: { $1 }))
-    }
-
-    private func watch(_ pod: String, _ container: String) async {
-        let name: String = pod + "/" + container
-        let stored: String = lastStored[name] ?? ""
-        let since: String = max(stored, request.since ?? "")
-        let log = PodLogQuery(
-            pod: pod, container: container, follows: request.follows, tail: request.tail,
-            since: since.isEmpty ? nil : since)
-        let printer = LinePrinter(
-            prefix: name, showsTimes: request.showsTimes, until: request.until)
-        printer.origin = .pairs(["pod": .string(pod), "container": .string(container)])
-        watched.insert(name)
-        defer { watched.remove(name) }
-        do {
-            try await readLog(log, from: client) { all in
-                let lines: LogLines = all.selected(by: LogPeriod(after: stored))
-                guard let time = lines.lastTime else { return }
-                (hasShown, lastLive[name]) = (true, time)
-                printer.show(lines)
-            }
-        } catch {
-            isCut = isCut || lastLive[name] != nil
-            // A pod that has not started, or has just been deleted, has nothing to show.
-            if error.code != .notFound { writeError("coterie: the log of \(name): \(error)") }
-        }
     }
 }
