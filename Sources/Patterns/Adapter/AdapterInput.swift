@@ -41,6 +41,7 @@ final class AdapterInput {
     var unanswered = 0
     /// The number of invalid records since `acknowledged`.
     var skipped: Int = 0
+    var failed: FailedRecords = FailedRecords()
     /// The end of the last record that was converted since `acknowledged`, and the value of `skipped` there.
     var converted: (end: InputPosition, skipped: Int)?
     /// The file's size and times when its end was last reached; nil while there is more to read.
@@ -138,6 +139,7 @@ final class AdapterInput {
         checksum = acknowledged.checksum
         unanswered = 0
         skipped = 0
+        failed.pieces = []
         converted = nil
         moved()
     }
@@ -171,6 +173,7 @@ final class AdapterInput {
             }
             file.rewind(to: offset - UInt64(begun.count), line: file.line)
             checksum = file.checksum(ofFirst: file.bufferOffset) ?? 0
+            failed.writtenUpTo = min(failed.writtenUpTo, file.bufferOffset)
             moved()
             mayContinueLine = false
             return true

@@ -19,6 +19,8 @@ final class AdapterGroup {
     var retryAt = MonotonicTime.zero
     /// True while a filter runs for this output.
     var hasFilter: Bool = false
+    /// What the filter has printed after its answer was acknowledged, until that is in the output.
+    var lateLines: [UInt8] = []
     /// `setAsideInRow` counts the records that were moved to the `.failed` file because the `--filter` command fails on
     /// them. `stalls` counts the batches that were given up. Both are reset when the filter accepts a record.
     var setAsideInRow: Int = 0
@@ -28,6 +30,21 @@ final class AdapterGroup {
         self.name = name
         self.path = path
     }
+
+    /// The file for the records that cannot be converted.
+    var failedPath: String { "\(path.parentDirectory)/.\(name).failed" }
+}
+
+/// A record that was taken from an input's buffer.
+struct TakenRecord {
+    let record: AdapterRecord
+    /// The line at which it begins.
+    let line: UInt64
+    /// Its bytes in the input, which end at `end`.
+    let bytes: ArraySlice<UInt8>
+    let end: InputPosition
+    /// The input's count of invalid records when this one was taken.
+    let skippedBefore: Int
 }
 
 /// All input files, grouped by output.
@@ -118,7 +135,7 @@ final class AdapterInputs {
         }
         for file in unclaimed?.claim(found.lazy.map { ($0.identity, $0.name) }) ?? [] { checkpoints.remove(file) }
         for group in groups { update(group, files.removeValue(forKey: group.name) ?? [], present: present) }
-        groups.removeAll { $0.inputs.isEmpty }
+        groups.removeAll { $0.inputs.isEmpty && $0.lateLines.isEmpty }
         // Groups that waited longest stay in front.
         let names = waiting.takeAll().map { $0[0].name } + found.lazy.filter { !self.isUnchanged($0) }.map(\.name)
         for name in names { if let group = files.removeValue(forKey: name) { waiting.append(group) } }
@@ -248,7 +265,7 @@ final class AdapterInputs {
     /// reopens the group if any file is not.
     private func closes(_ group: AdapterGroup) -> Bool {
         let hasFailed = loop.now < group.retryAt
-        guard !group.hasFilter else { return false }
+        guard !group.hasFilter, group.lateLines.isEmpty else { return false }
         guard group.inputs.allSatisfy({ ($0.readStamp != nil || hasFailed) && $0.unanswered == 0 && !$0.file.isGone })
         else { return false }
         for input in group.inputs where input.file.buffer.isEmpty || input.isHeld {
@@ -268,6 +285,27 @@ final class AdapterInputs {
         let isRenamed: Bool = try outputs.prepareToContinue(outputOf: group.name, head: found.head)
         group.output = isRenamed ? try AppendedOutput(path: group.path, recorded: { _ in nil }) : found
         return true
+    }
+
+    /// Renames a CSV output whose header lacks the `added` columns, and opens a new one for the records of `input`.
+    func beginOutput(of group: AdapterGroup, for input: AdapterInput, added: [String]) throws(CoterieError) {
+        group.output = nil
+        let names: String = added.prefix(10).joined(separator: ", ")
+        try outputs.keep(options.outputName(for: group.name), because: "has no column for \(names)")
+        _ = try openOutput(of: group)
+        // The checkpoint must name the new output, so that a restart cuts off a batch that was not acknowledged.
+        guard let output = group.output, var checkpoint = checkpoints.checkpoints[input.file.identity] else { return }
+        (checkpoint.output, checkpoint.outputOffset) = (output.identity, output.length)
+        if let error = checkpoints.save(checkpoint) { throw error }
+    }
+
+    /// Appends the filter's late lines. They stay with the group until that succeeds, because no record brings them back.
+    func writeLateLines(of group: AdapterGroup) throws(CoterieError) {
+        guard !group.lateLines.isEmpty else { return }
+        _ = try openOutput(of: group)
+        if let error = group.output?.append(group.lateLines) { throw error }
+        group.lateLines = []
+        if let input = group.inputs.last { acknowledge(input, to: input.acknowledged, output: group.output) }
     }
 
     /// The content of a Prometheus output, if the adapter can continue it.
@@ -338,28 +376,41 @@ final class AdapterInputs {
         return .settled
     }
 
-    /// Passes the whole records in the buffer to `body`, each with the line at which it begins and the position at its
-    /// end. Reports what is not a record.
-    func take(
-        from input: AdapterInput, ending: AdapterInput.Ending, _ body: (AdapterRecord, UInt64, InputPosition) -> Void
-    ) {
+    /// Takes the whole records out of the buffer. What is not a record is reported, and added to the input's `failed`,
+    /// which the caller must write before it acknowledges the input.
+    func take(from input: AdapterInput, in group: AdapterGroup, ending: AdapterInput.Ending) -> [TakenRecord] {
+        var taken: [TakenRecord] = []
         let file = input.file
         let buffer = file.buffer
         var at = 0
         var position: InputPosition = input.position
         while at < buffer.count {
             let line: UInt64 = position.line + 1
+            let wasRejecting: Bool = input.reader.isRejecting
             let (step, end) = next(input, buffer, from: at, line: line, ending: ending)
             for note in input.reader.notes.take() { tell("\(file.path):\(line): \(note)") }
             if case .more = step { break }
+            let piece: FailedRecords.Piece = FailedRecords.Piece(
+                offset: position.offset, bytes: buffer[at..<end], beginsRecord: !wasRejecting,
+                endsRecord: !input.reader.isRejecting)
             position.offset += UInt64(end - at)
             position.line += UInt64(Lines.count(buffer, in: at..<end))
             position.checksum = CRC32C.checksum(buffer[at..<end], continuing: position.checksum)
             at = end
-            if case .record(let record, _) = step { body(record, line, position) }
+            switch step {
+            case .record(let record, _):
+                taken.append(
+                    TakenRecord(
+                        record: record, line: line, bytes: piece.bytes, end: position, skippedBefore: input.skipped))
+            case .bad(let error, _):
+                input.failed.pieces.append(piece)
+                skip(line: line, of: input, in: group, error.message)
+            case .skip, .more: if wasRejecting { input.failed.pieces.append(piece) }
+            }
         }
         input.consume(to: position)
         if ending != .open && file.buffer.isEmpty { input.mayContinueLine = true }
+        return taken
     }
 
     private func next(
@@ -377,18 +428,34 @@ final class AdapterInputs {
             if case .more = step { input.isHeld = true } else { input.reader = reader }
         }
         switch step {
-        case .record(_, let end), .skip(let end): return (step, end)
-        case .bad(let error, let end):
-            skip(line: line, of: input, error.message)
-            return (step, end)
+        case .record(_, let end), .skip(let end), .bad(_, let end): return (step, end)
         case .more: return (step, at)
         }
     }
 
+    /// Copies each invalid last record that still waits for its rest, because the input may end with the pod. The
+    /// checkpoint stays before the record, since its writer may yet complete it.
+    func setAsideUnfinished() throws(CoterieError) {
+        for group in groups {
+            for input in group.inputs where input.isHeld && !input.file.buffer.isEmpty {
+                let rest: [UInt8] = input.file.buffer
+                try FailedRecords.append(rest.last == 10 ? rest : rest + [10], to: group.failedPath)
+                tell("\(input.file.path): its last record is unfinished; a copy is in \(group.failedPath)")
+            }
+        }
+    }
+
+    /// Rejects a record that was read well but cannot be converted, or of which `--records` finds such a part.
+    func reject(_ taken: TakenRecord, of input: AdapterInput, in group: AdapterGroup, reasons: [String]) {
+        let offset: UInt64 = taken.end.offset - UInt64(taken.bytes.count)
+        input.failed.pieces.append(FailedRecords.Piece(offset: offset, bytes: taken.bytes))
+        for why in reasons { skip(line: taken.line, of: input, in: group, why) }
+    }
+
     /// Reports an invalid record. It is counted once it is acknowledged, because a failed write makes it be read again.
-    func skip(line: UInt64, of input: AdapterInput, _ why: String) {
+    private func skip(line: UInt64, of input: AdapterInput, in group: AdapterGroup, _ why: String) {
         input.skipped += 1
-        tell(error: "\(input.file.path):\(line): skipped: \(why)")
+        tell(error: "\(input.file.path):\(line): skipped: \(why); set aside in \(group.failedPath)")
     }
 
     /// Saves that `input` is processed up to `position`, and how long the output is at this point. Without an output, the

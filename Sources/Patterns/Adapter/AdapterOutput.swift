@@ -53,6 +53,12 @@ final class AppendedOutput {
         return n > 0 ? Array(bytes[..<n]) : []
     }
 
+    /// Nil if the file is empty.
+    var lastByte: UInt8? {
+        var byte: UInt8 = 0
+        return length > 0 && pread(descriptor, &byte, 1, off_t(length - 1)) == 1 ? byte : nil
+    }
+
     /// Appends all bytes or none: after a failure (a full disk, for example) the file is truncated to its old length.
     func append(_ bytes: [UInt8]) -> CoterieError? {
         var info = stat()

@@ -37,6 +37,19 @@ enum CSV {
         }
     }
 
+    /// Makes names of columns distinct, by appending its position to each name that repeats an earlier one.
+    static func distinct(_ names: [String]) -> [String] {
+        var taken: Set<String> = Set(names)
+        guard taken.count < names.count else { return names }
+        var seen: Set<String> = []
+        return names.enumerated().map { index, name in
+            if seen.insert(name).inserted { return name }
+            var unique: String = "\(name)_\(index + 1)"
+            while !taken.insert(unique).inserted { unique += "_" }
+            return unique
+        }
+    }
+
     /// Appends a row and a line feed.
     static func append(_ values: [String], delimiter: UInt8 = comma, to out: inout [UInt8]) {
         for (i, value) in values.enumerated() {
@@ -81,19 +94,10 @@ struct CSVHeader {
     private init(names: [String], delimiter: UInt8, isGuess: Bool) {
         self.names = names
         self.delimiter = delimiter
-        var taken = Set(names)
-        var seen = Set<String>()
-        var renamed: String?
-        columns = names.enumerated().map { index, name in
-            if seen.insert(name).inserted { return name }
-            var unique = "\(name)_\(index + 1)"
-            while !taken.insert(unique).inserted { unique += "_" }
-            if renamed == nil && !name.isEmpty {
-                renamed = "the header repeats \(name); that column is named \(unique)"
-            }
-            return unique
+        columns = CSV.distinct(names)
+        if let (name, unique) = zip(names, columns).first(where: { $0 != $1 && !$0.isEmpty }) {
+            notes.append("the header repeats \(name); that column is named \(unique)")
         }
-        if let renamed { notes.append(renamed) }
         if let name = names.first(where: { $0.hasPrefix(" ") || $0.hasSuffix(" ") }) {
             notes.append("the spaces around the name '\(name)', and around values, are kept as part of them")
         }

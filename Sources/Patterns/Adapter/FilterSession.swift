@@ -135,23 +135,18 @@ final class FilterSession {
     }
 
     /// Handles an outcome that arrives when no batch is open. A filter that adds records may print more lines after its
-    /// answer seemed complete.
+    /// answer seemed complete. ``RecordFilter`` writes them in its next turn.
     private func handleUnasked(_ outcome: FilterProcess.Outcome) {
         switch outcome {
         case .failed(let why, _): inputs.tell("the filter for \(group.path) \(why)")
         case .answered(let lines):
-            guard !lines.isEmpty else { return }
-            if let error = append(lines) {
-                hasFailed = true
-                return inputs.tell("\(error.message); late lines of the filter are lost")
-            }
-            guard let input = group.inputs.last else { return }
-            inputs.acknowledge(input, to: input.acknowledged, output: group.output)
+            group.lateLines += lines
         }
     }
 
     private func append(_ lines: [UInt8]) -> CoterieError? {
         do throws(CoterieError) {
+            try inputs.writeLateLines(of: group)
             _ = try inputs.openOutput(of: group)
         } catch {
             return error
@@ -230,17 +225,14 @@ final class FilterSession {
     }
 
     private func setAside(_ record: Record, of batch: Batch) {
-        let path: String = "\(group.path.parentDirectory)/.\(group.name).failed"
         do throws(CoterieError) {
-            if let error = try AppendedOutput(path: path, recorded: { _ in nil }).append(record.text + [10]) {
-                throw error
-            }
+            try FailedRecords.append(record.text + [10], to: group.failedPath)
         } catch {
             return giveUp(error.message)
         }
         inputs.tell(
             error: "\(batch.input.file.path):\(record.line): the filter keeps failing for this record "
-                + "(it \(batch.failure ?? "failed")); set aside in \(path)")
+                + "(it \(batch.failure ?? "failed")); set aside in \(group.failedPath)")
         group.setAsideInRow += 1
         advance(appending: [], isSetAside: true)
     }

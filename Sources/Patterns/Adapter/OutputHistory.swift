@@ -1,5 +1,5 @@
-// Remembers the layout of each log's output across restarts. An output that changed options would corrupt or overwrite
-// is renamed to NAME.old-N, because its inputs may have been rotated away and cannot be converted again.
+// Remembers the layout of each log's output across restarts. An output that changed options or new columns would corrupt
+// or overwrite is renamed to NAME.old-N, because its inputs may have been rotated away and cannot be converted again.
 import EventLoop
 import Glibc
 import Model
@@ -13,6 +13,7 @@ final class OutputHistory {
     private let entries: CheckpointFile
     /// The number of entries at which those of removed outputs are dropped.
     private var pruneAt: Int = 0
+    private static let misfit: String = "does not fit the adapter's options"
 
     /// `checkpoints` must still be those of the last run. They show whether it converted logs or whole files.
     init(options: RecordAdapterOptions, checkpoints: CheckpointFile, report: @escaping Report) throws(CoterieError) {
@@ -35,7 +36,7 @@ final class OutputHistory {
     func prepareToContinue(outputOf input: String, head: [UInt8]) throws(CoterieError) -> Bool {
         let name: String = options.outputName(for: input)
         let fits: Bool = layout.canContinue(head, recorded: recorded(name))
-        if !fits { try keep(name) }
+        if !fits { try keep(name, because: OutputHistory.misfit) }
         try record(layout.checksum, of: name)
         return !fits
     }
@@ -44,7 +45,7 @@ final class OutputHistory {
     func prepareToReplace(outputOf input: String) throws(CoterieError) {
         let name: String = options.outputName(for: input)
         guard let recorded = recorded(name) else { return }
-        if recorded != OutputLayout.wholeFile, exists(name) { try keep(name) }
+        if recorded != OutputLayout.wholeFile, exists(name) { try keep(name, because: OutputHistory.misfit) }
         entries.remove(FileIdentity(name: name))
     }
 
@@ -68,16 +69,17 @@ final class OutputHistory {
         return lstat("\(options.out)/\(name)", &info) == 0
     }
 
-    private func keep(_ name: String) throws(CoterieError) {
+    /// Renames the output `name`, so that a new one can begin.
+    func keep(_ name: String, because why: String) throws(CoterieError) {
         var number: Int = 1
         while exists("\(name).old-\(number)") { number += 1 }
         let path: String = "\(options.out)/\(name)"
         let kept: String = "\(path).old-\(number)"
         guard rename(path, kept) == 0 else {
             throw CoterieError(
-                .failed, "\(path) does not fit the adapter's options, and cannot be renamed: \(errnoText()); move it")
+                .failed, "\(path) \(why), and cannot be renamed: \(errnoText()); move it")
         }
-        report("adapter: \(path) does not fit the adapter's options, so it starts over; the earlier output is \(kept)")
+        report("adapter: \(path) \(why), so it starts over; the earlier output is \(kept)")
     }
 }
 

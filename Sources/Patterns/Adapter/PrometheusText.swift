@@ -106,7 +106,8 @@ struct PrometheusText {
         if labelOrder[name] == nil && labelOrder.count < PrometheusText.limit { labelOrder[name] = labelOrder.count }
     }
 
-    mutating func add(_ record: AdapterRecord, notes: inout Notes) {
+    /// Returns the reason if a number of the record gets no series, or if a log's record has none.
+    mutating func add(_ record: AdapterRecord, notes: inout Notes) -> String? {
         var labels: [(name: String, value: String)] = []
         var numbers: [(name: String, value: String)] = []
         for label in options.labels {
@@ -150,7 +151,12 @@ struct PrometheusText {
             }
         }
         let key = encode(labels, notes: &notes)
-        if numbers.isEmpty { notes.add("a record without a number sets no series") }
+        if numbers.isEmpty {
+            // A report keeps its records itself, and one row of placeholders must not hold back all its other series.
+            let why: String = "a record without a number sets no series"
+            guard roles != nil else { return why }
+            notes.add(why)
+        }
         if roles != nil {
             if !hasDuplicate,
                 let twice = numbers.first(where: { index[$0.name].flatMap { metrics[$0].index[key] } != nil })
@@ -173,10 +179,9 @@ struct PrometheusText {
         if Set(numbers.lazy.map(\.name)).count < numbers.count {
             notes.add("two fields give the same metric name, and the last one counts; rename one of them")
         }
-        for number in numbers where !set(number.name, key, number.value) {
-            notes.add(
-                "there are \(PrometheusText.limit) series, so new ones are left out; name the labels with --label")
-        }
+        var fits: Bool = true
+        for number in numbers where !set(number.name, key, number.value) { fits = false }
+        return fits ? nil : "the output has its limit of \(PrometheusText.limit) series; name the labels with --label"
     }
 
     /// The value as Prometheus reads it, with its digits unchanged; nil if it is no number. Text counts as a number only

@@ -44,8 +44,8 @@ public enum RecordForm: Hashable, Sendable {
     case json
     /// One JSON array with all records of a report (an input that `--report` converts as a whole).
     case jsonArray
-    /// Comma-separated values with a header line. The columns are the fields of a log's first record, or of all records
-    /// of a report.
+    /// Comma-separated values with a header line. The columns are the fields of all records. A new field in a log
+    /// begins a new output.
     case csv
     case logfmt
     /// Prometheus' text exposition format. Numbers become gauges, texts become labels, and each series has its latest
@@ -160,7 +160,7 @@ public struct RecordAdapterOptions: Sendable {
     public var grace: TimeSpan = .seconds(30)
     /// After this long without a change, a report counts as whole, and the last record of a log as complete.
     public var settle: TimeSpan = .seconds(1)
-    /// Longest record in bytes. A longer one is reported and skipped.
+    /// Longest record in bytes. A longer one is a bad record.
     public var recordLimit = 1 << 20
 
     public init(watch: [String], out: String, work: Work) {

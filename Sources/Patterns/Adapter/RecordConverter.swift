@@ -6,6 +6,9 @@ import Model
 import Protocol
 
 final class RecordConverter: AdapterEngine {
+    /// What became of a record of the input, in which `--records` may find several.
+    private typealias Outcome = (written: Int, rejections: [String])
+
     private let loop: EventLoop
     private let to: RecordForm
     private let series: SeriesOptions
@@ -50,6 +53,12 @@ final class RecordConverter: AdapterEngine {
         for group in inputs.groups { group.retryAt = .zero }
         inputs.reconcile(found)
         while work() {}
+        do throws(CoterieError) {
+            try inputs.setAsideUnfinished()
+        } catch {
+            hasFailed = true
+            inputs.tell(error: error.message)
+        }
         inputs.reportSuppressed()
         again.close()
         done(!hasFailed && !inputs.hasUnreadable)
@@ -110,30 +119,44 @@ final class RecordConverter: AdapterEngine {
                 form: to, existing: to == .csv ? group.output?.head ?? [] : [], delimiter: delimiter, wanted: wanted)
         }
         guard var writer = group.writer.take() else { return }
+        let taken: [TakenRecord] = inputs.take(from: input, in: group, ending: ending)
+        let hasRecords: Bool = !taken.isEmpty
         var out: [UInt8] = []
-        var hasRecords = false
-        let earlier: Int = writer.count
-        inputs.take(from: input, ending: ending) { read, line, end in
-            let before: Int = writer.count
-            shape.apply(to: read, writer: &writer, out: &out) {
-                inputs.skip(line: line, of: input, $0)
-            }
-            if writer.count > before { input.converted = (end, input.skipped) }
-            hasRecords = true
+        var outcomes: [Outcome] = encode(taken, with: &writer, to: &out)
+        if writer.needsWiderHeader {
+            if group.output?.length != 0 { try inputs.beginOutput(of: group, for: input, added: writer.omitted) }
+            out = []
+            writer.beginAgain(to: &out)
+            outcomes = encode(taken, with: &writer, to: &out)
         }
+        var rejected: Int = 0
+        for (record, outcome) in zip(taken, outcomes) {
+            if !outcome.rejections.isEmpty { inputs.reject(record, of: input, in: group, reasons: outcome.rejections) }
+            rejected += outcome.rejections.count
+            if outcome.written > 0 { input.converted = (record.end, record.skippedBefore + rejected) }
+        }
+        try input.failed.write(to: group.failedPath)
         for note in writer.notes.take() { inputs.tell("\(group.path): \(note)") }
         if hasRecords {
-            let fault: String? = writer.missingFields ?? writer.missingColumns
-            inputs.findings.set(fault: fault.map { "\(input.file.path): \($0)" }, of: group.name)
+            inputs.findings.set(fault: writer.missingFields.map { "\(input.file.path): \($0)" }, of: group.name)
         }
         if replaces {
             if hasRecords || input.isReplacement { try ReplacedOutput.write(group.path, writer.whole) }
         } else if !out.isEmpty, let error = group.output?.append(out) {
             throw error
         }
-        inputs.findings.account.delivered += writer.count - earlier
+        inputs.findings.account.delivered += outcomes.reduce(0) { $0 + $1.written }
         group.writer = writer
         input.isReplacement = false
         inputs.acknowledgeAll(input, output: group.output)
+    }
+
+    private func encode(_ taken: [TakenRecord], with writer: inout RecordWriter, to out: inout [UInt8]) -> [Outcome] {
+        taken.map {
+            let before: Int = writer.count
+            var rejections: [String] = []
+            shape.apply(to: $0.record, writer: &writer, out: &out) { rejections.append($0) }
+            return (writer.count - before, rejections)
+        }
     }
 }

@@ -19,6 +19,7 @@ final class RecordFilter: AdapterEngine {
     private var stopping: ((Bool) -> Void)?
     /// The outputs that are incomplete, because their last batch was given up while the adapter was stopping.
     private var unfinished: Set<String> = []
+    private var hasPostponedAtStop: Bool = false
 
     private static let sessionLimit: Int = 8
     private static let batchBytes: Int = 1 << 20
@@ -53,6 +54,9 @@ final class RecordFilter: AdapterEngine {
             // can be blamed on the data and skipped.
             hasWitness = true
             for group in inputs.groups { group.retryAt = .zero }
+        }
+        for group in inputs.groups where loop.now >= group.retryAt {
+            do throws(CoterieError) { try inputs.writeLateLines(of: group) } catch { postpone(group, after: error) }
         }
         var needsRoom: Bool
         repeat {
@@ -104,9 +108,16 @@ final class RecordFilter: AdapterEngine {
             var records: [FilterSession.Record] = []
             var bytes: Int = 0
             while bytes < RecordFilter.batchBytes, let ending = inputs.read(input, in: group) {
-                inputs.take(from: input, ending: ending) { record, line, end in
-                    records.append(FilterSession.Record(text: record.raw, line: line, end: end))
-                    bytes += record.raw.count + 1
+                for taken in inputs.take(from: input, in: group, ending: ending) {
+                    records.append(FilterSession.Record(text: taken.record.raw, line: taken.line, end: taken.end))
+                    bytes += taken.record.raw.count + 1
+                }
+                do throws(CoterieError) {
+                    try input.failed.write(to: group.failedPath)
+                } catch {
+                    input.rewind()
+                    postpone(group, after: error)
+                    return nil
                 }
                 if ending != .open { break }
             }
@@ -114,6 +125,13 @@ final class RecordFilter: AdapterEngine {
             if input.position.offset != input.acknowledged.offset { inputs.acknowledgeAll(input, output: nil) }
         }
         return nil
+    }
+
+    /// Pauses a group for which a file could not be written.
+    private func postpone(_ group: AdapterGroup, after error: CoterieError) {
+        group.retryAt = inputs.isFinishing ? .distantFuture : loop.now + .seconds(1)
+        hasPostponedAtStop = hasPostponedAtStop || inputs.isFinishing
+        inputs.tell(error: error.message + (inputs.isFinishing ? "" : "; tried again"))
     }
 
     private func startSession(for group: AdapterGroup) -> FilterSession {
@@ -145,6 +163,7 @@ final class RecordFilter: AdapterEngine {
     private func finish() {
         guard let done = stopping.take() else { return }
         inputs.reportSuppressed()
-        done(unfinished.isEmpty && !inputs.hasUnreadable)
+        let hasLateLines: Bool = inputs.groups.contains { !$0.lateLines.isEmpty }
+        done(unfinished.isEmpty && !hasPostponedAtStop && !hasLateLines && !inputs.hasUnreadable)
     }
 }

@@ -43,6 +43,9 @@ struct RecordReader {
     /// reading would begin in the middle of that record.
     var isSkipping: Bool { skipping != nil }
 
+    /// True if the next bytes belong to something that was rejected: an over-long record, or the whole file.
+    var isRejecting: Bool { skipping != nil || refusal?.isTold == true }
+
     /// If reading starts later in the file, `head` is the beginning of the file.
     init(source: RecordSource, limit: Int, options: ReadingOptions = ReadingOptions(), head: [UInt8] = []) {
         self.source = source

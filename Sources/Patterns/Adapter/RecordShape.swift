@@ -85,7 +85,10 @@ public struct RecordShape: Hashable, Sendable {
         _ record: AdapterRecord, to writer: inout RecordWriter, out: inout [UInt8], reject: (String) -> Void
     ) {
         writer.examine(record)
-        guard !fields.isEmpty else { return writer.add(record, to: &out) }
+        guard !fields.isEmpty else {
+            if let why = writer.add(record, to: &out) { reject(why) }
+            return
+        }
         guard fields.contains(where: { record[$0.source] != nil }) else {
             return reject("none of the fields that --field names is among \(RecordShape.names(of: record.fields))")
         }
@@ -101,7 +104,7 @@ public struct RecordShape: Hashable, Sendable {
             selected.fields.append(JSONValue.Member(field.name, converted))
         }
         if record.kind == .json { selected.raw = JSONValue.object(selected.fields).utf8 }
-        writer.add(selected, to: &out)
+        if let why = writer.add(selected, to: &out) { reject(why) }
     }
 
     private static func names(of members: [JSONValue.Member]) -> String {

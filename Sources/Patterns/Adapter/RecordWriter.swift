@@ -13,9 +13,11 @@ struct RecordWriter {
     private var hasExamined: Bool = false
     /// The columns of a CSV output; nil until its header is written.
     private(set) var columns: [String]?
-    /// The record fields that were left out because the CSV header has no column for them, in order of appearance.
+    /// The record fields for which the CSV header has no column, in order of appearance.
     private(set) var omitted: [String] = []
     private var omittedNames: Set<String> = []
+    /// True if a record without fields came before any that could give a CSV output its header.
+    private var hasEarlyRecord: Bool = false
     /// The number of records that were added.
     private(set) var count: Int = 0
     private var series = PrometheusText()
@@ -64,31 +66,31 @@ struct RecordWriter {
         return "no record has the field\(unseen.count == 1 ? "" : "s") \(unseen.joined(separator: ", "))"
     }
 
-    /// Names the fields that were left out of a CSV output. Nil if there are none.
-    var missingColumns: String? {
-        guard !omitted.isEmpty else { return nil }
-        return "the output has no column for \(omitted.prefix(10).joined(separator: ", ")); "
-            + "name the columns with --field"
-    }
+    /// True if the CSV rows so far lack something, so that the records must be encoded again under a header with the
+    /// ``omitted`` fields.
+    var needsWiderHeader: Bool { !omitted.isEmpty || (hasEarlyRecord && columns != nil) }
 
     /// True if ``whole`` replaces the output; false if records are appended to it.
     static func replaces(_ form: RecordForm) -> Bool { if case .prometheus = form { true } else { false } }
 
-    /// Appends the encoded record to `out`, or keeps its values for ``whole``.
-    mutating func add(_ record: AdapterRecord, to out: inout [UInt8]) {
-        count += 1
+    /// Appends the encoded record to `out`, or keeps its values for ``whole``. Returns the reason if the output cannot
+    /// hold the record.
+    @discardableResult
+    mutating func add(_ record: AdapterRecord, to out: inout [UInt8]) -> String? {
         switch form {
         case .json:
             out.append(contentsOf: record.json)
             out.append(10)
         case .jsonArray:
-            out.append(contentsOf: (count == 1 ? "[\n" : ",\n").utf8)
+            out.append(contentsOf: (count == 0 ? "[\n" : ",\n").utf8)
             out.append(contentsOf: record.json)
-        case .csv: addRow(record, to: &out)
+        case .csv: if let why = addRow(record, to: &out) { return why }
         case .logfmt: Logfmt.append(record.fields, to: &out)
-        case .prometheus: series.add(record, notes: &notes)
+        case .prometheus: if let why = series.add(record, notes: &notes) { return why }
         case .template(let template): template.append(record, to: &out, notes: &notes)
         }
+        count += 1
+        return nil
     }
 
     /// True if the format has no nested values.
@@ -102,30 +104,40 @@ struct RecordWriter {
         CSV.append(columns ?? [], delimiter: delimiter, to: &out)
     }
 
+    /// Writes the header of a new CSV output: the present columns in their order, and then the ``omitted`` fields.
+    mutating func beginAgain(to out: inout [UInt8]) {
+        let names: [String] = (columns ?? []) + omitted
+        (columns, omitted, omittedNames, hasEarlyRecord) = (nil, [], [], false)
+        begin(columns: names, to: &out)
+    }
+
     /// Appends what follows the last record of a whole document.
     func end(to out: inout [UInt8]) {
         if form == .jsonArray { out.append(contentsOf: (count == 0 ? "[]\n" : "\n]\n").utf8) }
         if form == .prometheus { out.append(contentsOf: whole) }
     }
 
-    private mutating func addRow(_ record: AdapterRecord, to out: inout [UInt8]) {
-        if columns == nil {
-            guard !record.fields.isEmpty else { return notes.add("an empty record before the header is left out") }
-            begin(columns: record.fields.map(\.key), to: &out)
+    private mutating func addRow(_ record: AdapterRecord, to out: inout [UInt8]) -> String? {
+        if let columns, columns.elementsEqual(record.fields.lazy.map(\.key)) {
+            CSV.append(record.fields.map { AdapterRecord.text($0.value) }, delimiter: delimiter, to: &out)
+            return nil
         }
-        guard let columns else { return }
-        if columns.elementsEqual(record.fields.lazy.map(\.key)) {
-            return CSV.append(record.fields.map { AdapterRecord.text($0.value) }, delimiter: delimiter, to: &out)
+        let names: [String] = CSV.distinct(record.fields.map(\.key))
+        begin(columns: names, to: &out)
+        guard let columns else {
+            hasEarlyRecord = true
+            return "a record without fields, before the output has columns"
         }
-        var values = Dictionary(record.fields.map { ($0.key, $0.value) }, uniquingKeysWith: { $1 })
-        CSV.append(
-            columns.map { values.removeValue(forKey: $0).map(AdapterRecord.text) ?? "" }, delimiter: delimiter, to: &out
-        )
-        for name in record.fields.lazy.map(\.key) where values[name] != nil {
-            guard omitted.count < CSV.fieldLimit, omittedNames.insert(name).inserted else { continue }
-            omitted.append(name)
-            notes.add("the field \(name) is left out, because the header lacks it")
+        var values: [String: JSONValue] = Dictionary(uniqueKeysWithValues: zip(names, record.fields.map(\.value)))
+        let row: [String] = columns.map { values.removeValue(forKey: $0).map(AdapterRecord.text) ?? "" }
+        let added: [String] = names.filter { values[$0] != nil && !omittedNames.contains($0) }
+        guard added.isEmpty || columns.count + omitted.count + added.count <= CSV.fieldLimit else {
+            return "the output would have more than \(CSV.fieldLimit) columns; name the columns with --field"
         }
+        omitted += added
+        omittedNames.formUnion(added)
+        CSV.append(row, delimiter: delimiter, to: &out)
+        return nil
     }
 
     /// The whole output, for Prometheus.

@@ -32,7 +32,7 @@ struct ReportConversion {
     func run(source: Int32, path: String, target: Int32) throws(CoterieError) -> (warnings: [String], fault: String?) {
         var pass: Pass = try convert(source, path: path, target: target, columns: options.shape.fields.map(\.name))
         let mixed: [String: PrometheusText.Role] = pass.writer.mixedFields
-        if !pass.writer.omitted.isEmpty || !mixed.isEmpty {
+        if pass.writer.needsWiderHeader || !mixed.isEmpty {
             // Later records have more fields than the first, or other types, so the output must be written again.
             guard ftruncate(target, 0) == 0, lseek(target, 0, SEEK_SET) == 0 else {
                 throw CoterieError(.failed, "cannot write its output: \(errnoText())")

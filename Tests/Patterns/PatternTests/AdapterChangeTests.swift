@@ -140,12 +140,4 @@ struct AdapterChangeTests {
         #expect(
             ["a.in.old-1", "a.in.old-2", "a.in"].flatMap { output.lines($0) } == ["id", "1", "who", "y", "id", "3"])
     }
-
-    @Test func aFieldWithoutAColumnIsListed() throws {
-        let test = try TestLoop()
-        input.append("a.in", "id=1\nid=2 who=y\n")
-        let adapter: RecordAdapter = try test.start(options("csv"))
-        test.stop(adapter)
-        #expect(adapter.activeNotices[.cannotConvert]?.contains("no column for who") == true)
-    }
 }

@@ -164,6 +164,6 @@ struct RecordFormatTests {
         var out: [UInt8] = []
         writer.add(read(.json, #"{"a":"x","c":true,"b":null}"# + "\n").records[0], to: &out)
         #expect(String(decoding: out, as: UTF8.self) == ",x\n")
-        #expect(writer.notes.take() == ["the field c is left out, because the header lacks it"])
+        #expect(writer.needsWiderHeader && writer.omitted == ["c"])
     }
 }
