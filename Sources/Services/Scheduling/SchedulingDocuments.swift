@@ -126,10 +126,18 @@ extension SchedulingMachine {
         let images = Dictionary(
             record.spec.allContainers.map { ($0.name, $0.image) },
             uniquingKeysWith: { first, _ in first })
+        let roles: [String: ContainerRole] = Dictionary(
+            zip(record.spec.allContainers.map(\.name), record.spec.roles), uniquingKeysWith: { first, _ in first })
         for (key, isInit) in [("initContainerStatuses", true), ("containerStatuses", false)] {
             let list = status.containers.filter { $0.isInit == isInit }
             if isInit && list.isEmpty { continue }
-            members.value(key, .array(list.map { containerStatusDocument($0, image: images[$0.name] ?? "") }))
+            let documents: [JSONValue] = list.map { container in
+                let document: JSONValue = containerStatusDocument(container, image: images[container.name] ?? "")
+                guard case .object(var fields) = document else { return document }
+                fields.text("role", roles[container.name]?.rawValue)
+                return .object(fields)
+            }
+            members.value(key, .array(documents))
         }
         return .object(members)
     }

@@ -39,7 +39,8 @@ import Wire
         #expect(condition(document, "Ready")?["status"] == "True")
         #expect(
             document["status"]?["containerStatuses"]?.text()
-                == #"[{"name":"main","image":"localhost/host","state":{"running":{}},"ready":true,"restartCount":2}]"#)
+                == #"[{"name":"main","image":"localhost/host","state":{"running":{}},"ready":true,"restartCount":2,"role":"app"}]"#
+        )
         #expect(document["status"]?["initContainerStatuses"]?.arrayValue?.count == 1)
         record.spec.hostNetwork = true
         #expect(SchedulingMachine().podDocument(record, node: names)["status"]?["podIP"] == "10.0.0.1")
