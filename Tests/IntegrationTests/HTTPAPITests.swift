@@ -32,7 +32,7 @@ extension Integration {
         private static let reads = """
             / /page/{file} /metrics /v1/status /v1/members /v1/leader /v1/version /v1/queues /v1/queues/{queue} \
             /v1/queues/{queue}/settings /v1/queues/{queue}/jobs /v1/queues/{queue}/jobs/{state} \
-            /v1/queues/{queue}/jobs/{state}/{limit} /v1/elections /v1/elections/{name} /v1/pods /v1/pods/{name} \
+            /v1/queues/{queue}/jobs/{state}/{limit} /v1/queues/{queue}/buried/{job} /v1/elections /v1/elections/{name} /v1/pods /v1/pods/{name} \
             /v1/pods/{name}/logs /v1/logs /v1/workloads/{kind} /v1/workloads/{kind}/{name}/history /v1/flows /v1/services /v1/services/{name} /v1/gathers /v1/gathers/{id} \
             /v1/gathers/{id}/attempts /v1/gathers/{id}/history /v1/gathers/{id}/timings /v1/reservations /v1/events /v1/problems /v1/traffic /v1/usage /v1/usage/{node} \
             /v1/history/nodes /v1/history/queues /v1/history/queues/{queue} /v1/gathers/{id}/usage /v1/gathers/{id}/stderr
@@ -128,9 +128,11 @@ extension Integration {
                         let isAllowed: Bool =
                             ["operator", "admin"].contains(role) || Self.writes[route]?.role ?? role == role
                             || role == "submitter" && Self.writes[route]?.role == "reader"
+                        // A runner has `read`, which does not cover the body of a queue job.
+                        let isWithheld: Bool = role == "runner" && route == "GET /v1/queues/{queue}/buried/{job}"
                         let answer = try status(route, caller)
                         #expect(
-                            isAllowed ? [200, 201, 400, 404, 409].contains(answer) : answer == 403,
+                            isAllowed && !isWithheld ? [200, 201, 400, 404, 409].contains(answer) : answer == 403,
                             "\(role) \(route): \(answer)")
                     }
                 }

@@ -36,7 +36,7 @@ struct Operation: Sendable {
 
     static let all: [Operation] =
         reading + jobs + results + runningShards + directShards + queues + locks + manifests + sampleSheets + usage
-        + checkpoints + values + [timings, history]
+        + checkpoints + values + [timings, history, buriedJob]
     private static let templates: [[Substring]] = all.map { $0.path.split(separator: "/") }
 
     /// The operations at a path, each with the values of its variables, which are still percent-encoded.
