@@ -71,6 +71,18 @@ static const unsigned char flows_js[] = {
 static const unsigned char traffic_js[] = {
 #embed "Page/traffic.js"
 };
+static const unsigned char peers_js[] = {
+#embed "Page/peers.js"
+};
+static const unsigned char composition_js[] = {
+#embed "Page/composition.js"
+};
+static const unsigned char buried_js[] = {
+#embed "Page/buried.js"
+};
+static const unsigned char passwords_js[] = {
+#embed "Page/passwords.js"
+};
 
 #define FILE_OF(name, type, bytes) {name, type "; charset=utf-8", bytes, sizeof bytes}
 
@@ -97,6 +109,10 @@ static const struct coterie_page_file files[] = {
     FILE_OF("problems.js", "text/javascript", problems_js),
     FILE_OF("flows.js", "text/javascript", flows_js),
     FILE_OF("traffic.js", "text/javascript", traffic_js),
+    FILE_OF("peers.js", "text/javascript", peers_js),
+    FILE_OF("composition.js", "text/javascript", composition_js),
+    FILE_OF("buried.js", "text/javascript", buried_js),
+    FILE_OF("passwords.js", "text/javascript", passwords_js),
 };
 
 const struct coterie_page_file *coterie_page_file(const char *name) {

@@ -3,7 +3,7 @@ import { h, redraw } from './dom.js';
 import { known } from './feed.js';
 
 /** @type {(word: string) => string} */
-const quote = word => (/^[\w+.\/:,@-]+$/.test(word) ? word : `'${word.replace(/['\\]/g, "'\\$&'")}'`);
+export const quote = word => (/^[\w+.\/:,@-]+$/.test(word) ? word : `'${word.replace(/['\\]/g, "'\\$&'")}'`);
 
 /** Quotes do not help if a name looks like an option, or has characters that act on a terminal. */
 const UNSAFE = /^-|[\p{Cc}\p{Bidi_Control}\u2028\u2029]/u;

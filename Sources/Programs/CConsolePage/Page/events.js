@@ -1,6 +1,7 @@
 // Events as sentences. The node tells what changed; this file says it in words, and leaves out what means nothing to people.
 import { clock, h, link, list, plural, redraw, span } from './dom.js';
 import { events, known } from './feed.js';
+import { withoutQuotedPasswords } from './passwords.js';
 import { awaited, outcome } from './details.js';
 import { holderName } from './elections.js';
 
@@ -43,7 +44,7 @@ function say(event) {
       const workload = [`${it.kind} `, link('workloads', `${it.kind}/${it.name}`, it.name)];
       if (it.verdict === 'complete') return it.cause === 'create' ? null : ['good', workload, ' is rolled out.'];
       if (it.verdict !== 'progressing') return ['bad', 'The rollout of ', workload, ` ${it.verdict === 'failed' ? 'has failed' : 'is stalled'}: ${it.reason}.`];
-      return it.reason ? null : ['quiet', workload, ` was ${it.summary}.`];
+      return it.reason ? null : ['quiet', workload, ` was ${withoutQuotedPasswords(it.summary, it)}.`];
     }
     case 'gather.change': {
       const before = told.get(it.id);

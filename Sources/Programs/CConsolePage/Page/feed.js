@@ -24,7 +24,7 @@ const wait = ms => new Promise(done => setTimeout(done, ms));
 export async function ask(path, patience = 900) {
   const response = await fetch(path, { signal: AbortSignal.timeout(patience), cache: 'no-store' });
   const document = await response.json();
-  if (!response.ok) throw Object.assign(new Error(document.error?.message ?? response.statusText), { answered: true });
+  if (!response.ok) throw Object.assign(new Error(document.error?.message ?? response.statusText), { answered: true, code: document.error?.code });
   return document;
 }
 
@@ -51,6 +51,16 @@ async function read(name, patience) {
   known[name] = await (name === 'gathers' ? readGathers(patience) : ask(`/v1/${name}`, patience));
   known.at[name] = Date.now();
   tell(name);
+}
+
+let servicesAskedAt = 0;
+
+/** Keeps `known.services` fresh for as long as a view or panel calls this. Most views do not need the Services. */
+export async function refreshServices() {
+  if (Date.now() - servicesAskedAt < 1000) return;
+  servicesAskedAt = Infinity;
+  known.servicesProblem = await read('services', 3000).then(() => '', error => error.message);
+  servicesAskedAt = Date.now();
 }
 
 const CLUSTER = ['gathers', 'pods', 'queues', 'elections'];

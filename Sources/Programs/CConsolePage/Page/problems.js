@@ -2,11 +2,13 @@
 import { count, h, link, redraw, span } from './dom.js';
 import { commandLine } from './commands.js';
 import { known } from './feed.js';
+import { withoutQuotedPasswords } from './passwords.js';
 
 const VIEWS = { Node: 'nodes', Queue: 'queues', Gather: 'gathers', Pod: 'pods', Service: 'services' };
 
 /** The problems, and then the notices: work that is merely slow. */
-const entries = () => [...known.problems?.items ?? [], ...known.problems?.notices?.items ?? []];
+const entries = () => [...known.problems?.items ?? [], ...known.problems?.notices?.items ?? []]
+  .map(entry => ({ ...entry, message: withoutQuotedPasswords(entry.message, entry.object) }));
 const isNotice = entry => entry.severity === 'notice';
 
 export const toneOf = entry => (isNotice(entry) ? 'watch' : 'bad');

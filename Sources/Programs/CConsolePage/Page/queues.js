@@ -1,5 +1,6 @@
 // Tubes over time: what waits, what is worked on, how fast it goes, and how old the next job is.
 import { bytes, colour, count, h, onTheme, plural, prepare, redraw, span } from './dom.js';
+import { buriedJobs } from './buried.js';
 import { command, drawCommands } from './commands.js';
 import { asOf, ask, keep, known, on } from './feed.js';
 
@@ -238,9 +239,9 @@ function settingRows(settings) {
   return Object.entries(texts).filter(([key]) => settings[key]).map(([key, text]) => [h('dt', null, names[key] ?? key), h('dd', null, text(settings[key]))]);
 }
 
-/** The first jobs of each state. Bodies and output need another permission than the console has. */
+/** The first jobs of each state. Buried ones have a list of their own. */
 function jobRows(jobs) {
-  return jobs.map(job => [h('dt', { class: job.state === 'buried' ? 'bad' : '' }, `job ${job.id}`),
+  return jobs.filter(job => job.state !== 'buried').map(job => [h('dt', null, `job ${job.id}`),
     h('dd', null, [job.state, `${span(job.ageMilliseconds)} old`, job.attempts && plural(job.attempts, 'attempt'), job.state === 'delayed' && `due in ${span(job.leftMilliseconds)}`,
       (job.pod ?? job.node) && `at ${job.pod ?? job.node}`, job.failure?.reason].filter(Boolean).join(', '))]);
 }
@@ -253,8 +254,9 @@ export function tubeDetails(name) {
   const figures = h('dl');
   const settings = h('dl');
   const jobs = h('dl');
-  const element = h('div', null, h('h2', null, name), h('p', { class: 'faint' }, 'tube'), areas, legend(), h('h3', null, 'Jobs that come and are done'), lines, figures,
-    h('h3', null, 'Settings'), settings, h('h3', null, 'First jobs of each state'), jobs, commands);
+  const buried = buriedJobs(name);
+  const element = h('div', null, h('h2', null, name), h('p', { class: 'faint' }, 'tube'), areas, legend(), buried.element, h('h3', null, 'Jobs that come and are done'), lines, figures,
+    h('h3', null, 'Settings'), settings, h('h3', null, 'First ready, reserved and delayed jobs'), jobs, commands);
   let askedAt = 0;
   const read = async () => {
     if (Date.now() - askedAt < 1000) return;
@@ -273,7 +275,8 @@ export function tubeDetails(name) {
   };
   const draw = () => {
     const tube = known.queues?.tubes.find(tube => tube.name === name);
-    drawCommands(commands, Boolean(tube), () => [command`queue stats ${name}`, command`queue peek ${name}`, command`queue jobs ${name}`, command`queue kick ${name} 10`, command`queue pause ${name} 1m`, command`work ${name} -- ./handle`]);
+    drawCommands(commands, Boolean(tube), () => [command`queue stats ${name}`, command`queue peek ${name}`, command`queue jobs ${name}`, command`queue kick ${name}`, command`queue pause ${name} 1m`, command`work ${name} -- ./handle`]);
+    buried.draw(tube?.buried ?? 0);
     if (!tube) return redraw(figures, 'gone', () => [h('dt', null, 'state'), h('dd', null, 'there is no such tube now')]);
     read();
     drawAreas(areas, name, 130);

@@ -1,6 +1,7 @@
 // The cluster as one picture: members on the ring of gossip, the log in its middle, and the work that flows between them.
 import { count, h, redraw, s, span } from './dom.js';
 import { events, known, silentSince, shownState } from './feed.js';
+import { withoutQuotedPasswords } from './passwords.js';
 import { flows } from './timeline.js';
 
 const SIZE = { width: 680, height: 452 };
@@ -39,7 +40,8 @@ export function headline() {
   if (tone === 'good' && !total && notices?.total) return [tone, `${text} ${count(notices.total)} ${notices.total === 1 ? 'notice' : 'notices'}.`];
   // The sentence about the nodes names those that are down.
   if (tone === 'unknown' || items.every(problem => problem.kind === 'nodeDown')) return [tone, text];
-  const problems = total === 1 ? `${items[0].message[0].toUpperCase()}${items[0].message.slice(1)}.` : `${count(total)} problems.`;
+  const message = total === 1 && withoutQuotedPasswords(items[0].message, items[0].object);
+  const problems = message ? `${message[0].toUpperCase()}${message.slice(1)}.` : `${count(total)} problems.`;
   return ['bad', tone === 'good' ? problems : `${text} ${problems}`];
 }
 

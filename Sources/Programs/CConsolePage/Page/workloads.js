@@ -1,17 +1,22 @@
 // Deployments and the other workloads with their readiness, and Services with their ready pods.
 import { clock, count, h, link, plural, redraw, span } from './dom.js';
 import { command, drawCommands } from './commands.js';
-import { ask, known } from './feed.js';
+import { composition } from './composition.js';
+import { ask, known, refreshServices } from './feed.js';
 import { storedLogs } from './logs.js';
+import { withoutQuotedPasswords } from './passwords.js';
+import { isForLeader } from './peers.js';
 import { drawProblems, problemsOf, toneOf } from './problems.js';
 import { flowTable } from './flows.js';
 import { trafficTable } from './traffic.js';
 
 const KINDS = ['Deployment', 'StatefulSet', 'DaemonSet', 'Job', 'CronJob', 'WorkQueue', 'LeaderElection'];
 const ROWS = 300;
+/** More reasons would push the pods out of sight. */
+const REASONS = 4;
 
 /** These documents hold whole pod templates, so they are read only while this view is open. */
-const read = { workloads: null, services: null, at: 0, problem: '' };
+const read = { workloads: null, at: 0, problem: '' };
 let askedAt = 0;
 
 async function refresh() {
@@ -20,7 +25,7 @@ async function refresh() {
   try {
     const workloads = [];
     for (const kind of KINDS) workloads.push(...(await ask(`/v1/workloads/${kind}`, 3000)).items);
-    Object.assign(read, { workloads, services: (await ask('/v1/services', 3000)).items, at: Date.now(), problem: '' });
+    Object.assign(read, { workloads, at: Date.now(), problem: '' });
   } catch (error) {
     read.problem = error.message;
   }
@@ -30,8 +35,6 @@ async function refresh() {
 const idOf = workload => `${workload.kind}/${workload.metadata.name}`;
 const templateOf = workload => workload.spec.template ?? workload.spec.jobTemplate?.spec.template;
 const images = workload => [...new Set((templateOf(workload)?.spec.containers ?? []).map(container => container.image))].join(', ');
-/** The queues that the workers of a WorkQueue serve. */
-const queuesOf = workload => (templateOf(workload)?.spec.containers ?? []).flatMap(({ command = [] }) => (command[1] === 'worker' && command.includes('--tube') ? command[command.indexOf('--tube') + 1].split(',') : []));
 const age = object => (object.metadata.creationTimestamp ? span(Math.max(1000, Date.now() - Date.parse(object.metadata.creationTimestamp))) : '–');
 const terms = rows => h('dl', null, rows.filter(Boolean).map(([term, text]) => [h('dt', null, term), h('dd', null, text)]));
 
@@ -62,7 +65,6 @@ function health({ kind, metadata, spec, status }) {
 
 const ports = service => (service.spec.ports ?? []).map(port => `${port.port}${port.targetPort === port.port ? '' : ` → ${port.targetPort}`}${port.nodePort ? ` (node port ${port.nodePort})` : ''}`).join(', ') || '–';
 const address = ({ spec }) => spec.externalName ?? (spec.clusterIP === 'None' ? 'headless' : spec.clusterIP ?? '–');
-const isForLeader = ({ spec }) => spec.selector?.['coterie.internal/leader'] === 'true';
 const isUnserved = service => !service.spec.externalName && !service.status.endpoints.length;
 
 /** Each row is [name for the link, tone, cells…]. The first cell is the link, and the last one has the tone. */
@@ -89,17 +91,18 @@ export class WorkloadView {
 
   draw() {
     refresh();
-    this.when.textContent = [read.problem, read.at ? clock(read.at) : '…'].filter(Boolean).join(' · ');
-    if (!read.workloads) return;
+    refreshServices();
+    this.when.textContent = [read.problem || known.servicesProblem, read.at ? clock(read.at) : '…'].filter(Boolean).join(' · ');
+    if (!read.workloads || !known.services) return;
     const shown = objects => objects.filter(object => object.metadata.name.includes(this.filter));
-    this.traffic.draw(shown(read.services));
+    this.traffic.draw(shown(known.services.items));
     this.flows.draw(this.filter);
     const workloads = shown(read.workloads).map(workload => {
       const { tone, ready, state } = health(workload);
       return [idOf(workload), tone, workload.metadata.name, workload.kind, ready, images(workload), state];
     }).sort((a, b) => (b[1] === 'bad') - (a[1] === 'bad'));
     redraw(this.workloads, workloads, () => table('workloads', ['name', 'kind', 'ready', 'images', 'state'], workloads, 'No workloads.'));
-    const services = shown(read.services).map(service => [service.metadata.name, problemsOf('Service', service.metadata.name).length ? 'bad' : isUnserved(service) ? 'watch' : '', service.metadata.name, service.spec.type, address(service), ports(service),
+    const services = shown(known.services.items).map(service => [service.metadata.name, problemsOf('Service', service.metadata.name).length ? 'bad' : isUnserved(service) ? 'watch' : '', service.metadata.name, service.spec.type, address(service), ports(service),
       service.spec.externalName ? '–' : count(service.status.endpoints.length) + (isForLeader(service) ? ', the leader only' : '')]);
     redraw(this.services, services, () => table('services', ['name', 'type', 'address', 'ports', 'ready pods'], services, 'No Services.'));
   }
@@ -108,7 +111,7 @@ export class WorkloadView {
 /** The changes of a workload, the latest first. */
 const changeList = changes => changes.length > 0 && [h('h3', null, 'Changes'), h('ul', { class: 'plain changes' }, changes.map(change => h('li', null,
   h('b', null, `${change.number}. `), h('span', { class: isInTrouble(change) ? 'bad' : change.verdict === 'complete' ? 'good' : 'watch' }, change.verdict),
-  h('span', { class: 'faint' }, ` ${change.cause}${change.time ? `, ${new Date(change.time).toLocaleString()}` : ''}`), h('div', null, change.fields.length > 1 ? change.fields.map(field => h('div', null, field)) : change.summary), change.reason && h('div', { class: 'faint' }, change.reason))))];
+  h('span', { class: 'faint' }, ` ${change.cause}${change.time ? `, ${new Date(change.time).toLocaleString()}` : ''}`), h('div', null, change.lines.map(line => h('div', null, line))), change.reason && h('div', { class: 'faint' }, change.reason))))];
 
 /** One workload, for the panel of details. `id` is KIND/NAME. */
 export function workloadDetails(id) {
@@ -117,15 +120,19 @@ export function workloadDetails(id) {
   const facts = h('div');
   const commands = h('div');
   const history = h('div');
+  const pods = composition();
   let historyOf = null;
+  let changes = [];
   /** Reads the changes again whenever the latest one, or its verdict, is new. */
   const drawHistory = rollout => {
     const key = JSON.stringify([rollout?.number, rollout?.verdict, rollout?.reason]);
+    const shown = changes.map(change => ({ ...change, lines: (change.fields.length > 1 ? change.fields : [change.summary]).map(line => withoutQuotedPasswords(line, { kind, name })) }));
+    redraw(history, shown, () => changeList(shown));
     if (key === historyOf) return;
     historyOf = key;
-    if (!rollout) return redraw(history, key, () => null);
+    if (!rollout) { changes = []; return; }
     ask(`/v1/workloads/${kind}/${encodeURIComponent(name)}/history`, 3000)
-      .then(({ changes }) => key === historyOf && redraw(history, changes, () => changeList(changes)), () => { historyOf = null; });
+      .then(answer => { if (key === historyOf) changes = answer.changes; }, () => { historyOf = null; });
   };
   const draw = () => {
     drawProblems(problems, problemsOf(kind, name));
@@ -138,16 +145,17 @@ export function workloadDetails(id) {
     drawCommands(commands, Boolean(workload) && [mayUndo].join(), () => [command`get ${word} ${name}`, command`logs ${word}/${name}`,
       !kind.endsWith('Job') && [command`rollout status ${word}/${name}`, command`rollout history ${word}/${name}`, mayUndo && command`rollout undo ${word}/${name}`]]);
     drawHistory(rollout);
+    pods.element.hidden = !workload || !known.pods;
     if (!workload) return redraw(facts, 'gone', () => h('p', null, 'There is no such workload now.'));
-    const pods = (known.pods?.items ?? []).filter(pod => pod.metadata.ownerReferences?.some(owner => owner.kind === kind && owner.name === name)).map(pod => [pod.metadata.name, pod.status.phase, pod.spec.nodeName]);
+    if (known.pods) pods.draw(known.pods.items.filter(pod => pod.metadata.ownerReferences?.some(owner => owner.kind === kind && owner.name === name)), templateOf(workload));
     const { tone, ready, state } = health(workload);
-    redraw(facts, [workload.status, tone, state, pods, age(workload)], () => [
-      problems.hidden && h('p', { class: tone }, state), terms([['kind', kind], ['ready', ready], queuesOf(workload).length && ['queues', queuesOf(workload).map(queue => [link('queues', queue), ' '])], ['images', images(workload)], ['revision', workload.status.revision], ['age', age(workload)]]),
-      workload.status.waiting.length > 0 && [h('h3', null, 'Not ready'), h('ul', { class: 'plain' }, workload.status.waiting.map(reason => h('li', null, reason)))],
-      h('h3', null, plural(pods.length, 'pod')), h('ul', { class: 'plain' }, pods.slice(0, 60).map(([pod, phase, node]) => h('li', null, link('pods', pod), h('span', { class: 'faint' }, ` ${phase}${node ? ` on ${node}` : ''}`)))),
+    redraw(facts, [workload.status, tone, state, age(workload)], () => [
+      problems.hidden && h('p', { class: tone }, state), terms([['kind', kind], ['ready', ready], ['images', images(workload)], ['revision', workload.status.revision], ['age', age(workload)]]),
+      workload.status.waiting.length > 0 && [h('h3', null, 'Not ready'), h('ul', { class: 'plain' }, workload.status.waiting.slice(0, REASONS).map(reason => h('li', null, reason)),
+        workload.status.waiting.length > REASONS && h('li', { class: 'faint' }, 'and more: each pod’s panel has its reason'))],
     ]);
   };
-  return { element: h('div', null, h('h2', null, name ?? id), problems, facts, history, h('p', null, storedLogs({ workload: id }, 'Stored logs')), commands), draw };
+  return { element: h('div', null, h('h2', null, name ?? id), problems, facts, pods.element, history, h('p', null, storedLogs({ workload: id }, 'Stored logs')), commands), draw };
 }
 
 /** One Service, for the panel of details. */
@@ -157,8 +165,8 @@ export function serviceDetails(name) {
   const commands = h('div');
   const draw = () => {
     drawProblems(problems, problemsOf('Service', name));
-    if (!read.services) return;
-    const service = read.services.find(service => service.metadata.name === name);
+    if (!known.services) return;
+    const service = known.services.items.find(service => service.metadata.name === name);
     drawCommands(commands, Boolean(service), () => [command`describe service ${name}`]);
     redraw(facts, service ?? 'gone', () => (service ? [
       isUnserved(service) ? h('p', { class: 'watch' }, isForLeader(service) ? 'No ready pod with its labels leads.' : 'No ready pod matches its selector.')
