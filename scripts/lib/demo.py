@@ -82,6 +82,7 @@ class Demo:
               "until that fetcher has finished it.")
         self.wait("the first pages are fetched", "queue", "list", test=lambda found: queue(found, "pages").get("ready", 0) > 6)
         self.show("queue", "list")
+        self.show_composition("fetcher")
 
         scene("Pattern 3: ambassador", "The crawler's programs know nothing of the cluster. They connect to localhost, where a container in their "
               "own pod relays them to the queues. Here is what one of them sees:")
@@ -99,6 +100,19 @@ class Demo:
         self.show(*read, "/figures/crawl.csv")
         self.check("the adapter converted the statistics", "pages_fetched{" in self.show(*read, "/metrics/crawl.csv"))
         return election
+
+    def show_composition(self, workload: str) -> None:
+        pods: list[Any] = [pod for pod in self.client.json("get", "pods")["items"]
+                           if {"kind": "WorkQueue", "name": workload} in pod["metadata"].get("ownerReferences", [])]
+        names: str = ", ".join(pod["metadata"]["name"] for pod in pods)
+        scene("A pattern is ordinary pods", f"The WorkQueue `{workload}` has become the pods {names}. `coterie expand` prints their manifests, "
+              "and the console shows them. Each has these containers:")
+        spec, status = pods[0]["spec"], pods[0]["status"]
+        roles: dict[str, str] = {entry["name"]: entry["role"] for entry in status["initContainerStatuses"] + status["containerStatuses"]}
+        print(f"\n     {'NAME':8}{'ROLE':9}COMMAND")
+        for container in spec["initContainers"] + spec["containers"]:
+            print(f"     {container['name']:8}{roles[container['name']]:9}{shlex.join(container['command'])}")
+        self.check("the work queue is pods with a worker and two sidecars", roles == {"queue": "sidecar", "logs": "sidecar", "worker": "app"})
 
     def kill_node(self, election: Any) -> None:
         victim = self.client.json("get", "pod", election["holder"]["pod"])["spec"]["nodeName"]
