@@ -51,7 +51,8 @@ extension Integration {
                 try await apply(cluster, deployment("v2"))
                 try await apply(cluster, secret("db", "PW: new") + (inOneFile ? "---\n" + deployment("v2") : ""))
                 try await untilLog(cluster, "v2 new X_OWN=own X_PW=new")
-                try await cluster.ok(["rollout", "undo", "deployment/web"])
+                #expect(try await cluster.coterie(["rollout", "undo", "deployment/web"]).stderr.contains("Secret db"))
+                try await cluster.ok(["rollout", "undo", "deployment/web", "--to-revision", "1"])
                 try await untilLog(cluster, "v1 new X_OWN=own X_PW=new")
             }
         }

@@ -152,7 +152,7 @@ def test_a_worker_outlives_its_agent_and_gives_its_job_back_when_it_is_stopped(n
         assert client.json("get", "pod", "py-0")["status"]["containerStatuses"][0]["restartCount"] == 0
         client.run("delete", "deployment", "py")
         until("the job is back", lambda: jobs(client)[0]["state"] == "ready")
-        assert [(job["attempts"], job["failure"]) for job in jobs(client)] == [(0, None)]
+        assert [(job["attempts"], "because its worker was stopped" in job["failure"]["reason"]) for job in jobs(client)] == [(0, True)]
 
 
 def test_a_drain_lets_a_worker_finish_its_job_and_gives_it_no_other(new_cluster):

@@ -43,8 +43,10 @@ struct JobOutcomes: Sendable {
         func isFault(_ queues: QueueMachine) -> Bool {
             isConfirmed || failed.count == JobOutcomes.streak && finishedByOthers(queues) > 0
         }
-        func hasFurtherJobs(_ queues: QueueMachine) -> Bool {
-            finishedBefore.keys.contains { queues.openJobs(in: $0) > 0 }
+
+        /// Only after a streak is it worth waiting for the jobs that others are still running.
+        func hasFurtherJobs(_ queues: QueueMachine, isBusy: Bool) -> Bool {
+            finishedBefore.keys.contains { (hasStreak || isBusy ? queues.openJobs(in: $0) : queues.readyCount($0)) > 0 }
         }
     }
 
@@ -72,7 +74,8 @@ struct JobOutcomes: Sendable {
         func notice(_ queues: QueueMachine) -> ContainerNotice.Kind? {
             if doubt?.isFault(queues) == true { return .failingJobs }
             guard case .new(let comparison) = side else { return balance > 0 ? .latestJobsFailed : nil }
-            return comparison.hasLevel8Rules && doubt?.hasFurtherJobs(queues) == true ? .latestJobsFailed : nil
+            let isUndecided: Bool = doubt?.hasFurtherJobs(queues, isBusy: !held.isEmpty) == true
+            return comparison.hasLevel8Rules && isUndecided ? .latestJobsFailed : nil
         }
 
         mutating func take(_ side: RolloutSide) {

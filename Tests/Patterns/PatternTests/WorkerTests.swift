@@ -233,7 +233,7 @@ struct WorkerTests {
         #expect(test.run { scratch.names().count == 2 })
         queue.put(3, "true")
         stop(test, worker)
-        #expect(queue.told == ["delete 1", "give back after 0 2"])
+        #expect(queue.told == ["delete 1", "cut, give back after 0 2"])
     }
 
     @Test func stoppingEndsAlthoughTheQueueConfirmsNothing() throws {
