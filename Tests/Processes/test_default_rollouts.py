@@ -7,9 +7,19 @@ import time
 import pytest
 from cluster import is_ready, until
 from test_pod_updates import apply, container, long, manifest, roll_out, start_redis, workload
-from test_rollouts import SLEEP, ambassador, changes, deployment, follow_advice, having, pattern, pods
+from test_rollouts import SLEEP, ambassador, changes, deployment, follow_advice, having, pattern, pods, with_spec
 
 SHIPPER = container("logs", "coterie", "sidecar", "logs", "--to", "coterie:")
+PIPELINES = """
+import socket, time
+connection = socket.create_connection(("127.0.0.1", 11300))
+replies = connection.makefile("rb")
+connection.sendall(b"reserve\\r\\n")
+for line in replies:
+    if line.startswith(b"RESERVED"):
+        time.sleep(0.2)
+        connection.sendall(b"delete %s\\r\\nreserve\\r\\n" % line.split()[1])
+"""
 
 
 @pytest.fixture
@@ -141,6 +151,19 @@ def test_an_old_worker_finishes_its_job_while_a_new_one_works(client, sidecars, 
     client.run("exec", "web-0", "-c", "worker", "--", "touch", "/data/end")
     assert client.run("queue", "result", job, "--wait", "30s") == "1 1\n"
     client.run("rollout", "status", "workqueue/web", "--timeout", "60s", seconds=90)
+
+
+def test_an_old_worker_that_pipelines_its_reserves_gets_no_more_jobs(client):
+    def release(version):
+        application = container("app", "/usr/bin/python3", "-c", PIPELINES, str(version))
+        thing = beside(workload("Deployment", "web", 1, application), container("queue", "coterie", "ambassador", "queue"))
+        thing["spec"]["template"]["metadata"]["annotations"] = {"coterie.internal/allow": "queue:default:work"}
+        return with_spec(thing, minReadySeconds=0)
+
+    client.run("queue", "put", "default", "--lines", stdin="job\n" * 5000)
+    roll_out(client, release(1))
+    roll_out(client, release(2))
+    assert client.json("queue", "stats", "default")["current-jobs-ready"] > 0
 
 
 def test_a_grace_period_cuts_a_job_and_leaves_a_record(client):

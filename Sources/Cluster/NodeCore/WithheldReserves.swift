@@ -49,6 +49,13 @@ extension NodeCore {
     /// Notes a command of a pod. Returns true if it is held back, and so must not be submitted.
     mutating func withholds(_ command: ClientCommand, from authority: Authority, origin: CommandOrigin) -> Bool {
         guard case .pod(let pod) = authority, case .queue(let queue) = command.command else { return false }
+        // The session then sends the commands one by one.
+        if case .pipeline(let parts) = queue, parts.contains(where: { $0.reservingHolder != nil }), isPaused(pod),
+            state.earlierReply(to: command) == nil
+        {
+            answer(origin, .success(.queue(.pipeline([]))))
+            return true
+        }
         jobOutcomes.count(queue, of: pod, in: state.queues, now: now)
         guard queue.reservingHolder != nil else { return false }
         let reserve = PodReserves.Reserve(
