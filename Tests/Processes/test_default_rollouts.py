@@ -82,6 +82,25 @@ def test_a_workers_typo_spares_the_backlog(client):
     assert len(jobs(client, "buried")) <= 10
 
 
+def test_bad_input_does_not_let_a_broken_worker_bury_the_backlog(client):
+    roll_out(client, workers("sleep 0.3; [ `cat` != bad ] || exit 65", workers=2))
+    client.run("queue", "put", "web", "--lines", stdin=("bad\n" * 4 + "job\n" * 5) * 200)
+    old = having(client, "sleep")
+    done = apply(client, workers("exit 65", workers=2), seconds=25)
+    assert done.returncode != 0 and having(client, "sleep") == old, done.stderr
+    assert client.json("queue", "stats", "web")["current-jobs-ready"] > 1400
+
+
+def test_a_broken_worker_does_not_pass_for_want_of_its_turn(client):
+    roll_out(client, workers("true", workers=3))
+    old = having(client, '"true"')
+    client.run("apply", "-f", "-", stdin=json.dumps(workers("exit 1", workers=3)))
+    for _ in range(7):
+        time.sleep(4)
+        client.run("queue", "put", "web", stdin="job")
+    assert having(client, '"true"') == old
+
+
 @pytest.mark.parametrize("field", [{}, long({"minReadySeconds": 10})])
 def test_bad_input_fails_no_sound_release(client, field):
     script = "[ `cat` != bad ] || exit 65"
@@ -202,7 +221,7 @@ def test_a_job_with_a_helper_among_its_containers_completes_also_on_kubernetes(c
     assert converted.count("name: logs") == 1
 
 
-@pytest.mark.parametrize(("flags", "seconds"), [((), 600), (("--backoff=4m",), 240)])
+@pytest.mark.parametrize(("flags", "seconds"), [((), 600), (("--backoff=1h",), 3600)])
 def test_the_queues_backoff_applies_unless_the_worker_has_its_own(client, flags, seconds):
     client.run("queue", "set", "web", "backoff=10m")
     client.run("queue", "put", "web", stdin="x")

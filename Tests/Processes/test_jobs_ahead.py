@@ -139,5 +139,5 @@ def test_a_worker_with_an_idle_place_gives_its_job_back_unharmed(new_cluster):
                 worker.terminate()
                 worker.wait(TIMEOUT)
             [job] = client.json("queue", "jobs", "t")["jobs"]
-            assert (job["state"], job["attempts"], job["failure"]) == ("ready", 0, None)
+            assert (job["state"], job["attempts"]) == ("ready", 0) and "because its worker was stopped" in job["failure"]["reason"]
         assert (cluster.directory / "work.log").read_text().count(" 1 given back") == 5

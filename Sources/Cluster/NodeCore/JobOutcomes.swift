@@ -1,9 +1,9 @@
 // Compares the queue jobs of the new pods in a rollout with those of the old ones. The node sees a pod's queue commands, so
 // this works for any worker, not only Coterie's own.
 //
-// An old pod's node reports while its jobs fail. Meanwhile the failures of new pods say nothing: the input is bad, or
-// something that both need is down. Otherwise a new pod that has only failed does not count while its queue has further
-// jobs. After a streak of failures it leaves those to the old pods, and it is at fault once they have finished one.
+// A new pod without a success does not count while further jobs may show more. After a streak of failures it leaves most of
+// them to the old pods, and it is at fault once those have finished one. An old pod's node reports while its jobs fail. The
+// failures of new pods then prove nothing: the input is bad, or something that both need is down.
 import Model
 import Queues
 import Scheduling
@@ -15,6 +15,10 @@ struct JobOutcomes: Sendable {
     /// After such a streak, a pod rests after each failure, twice as long each time, up to this. A program that fails at once would
     /// otherwise take the whole backlog from the sound pods, and use up the jobs' attempts.
     private static let longestRest: TimeSpan = .seconds(300)
+    /// A queue counts as in use for this long after a job was finished there.
+    private static let useTime: TimeSpan = .seconds(5)
+    /// While others get all jobs of a queue in use, a new pod waits this long for its turn.
+    private static let turnTime: TimeSpan = .seconds(60)
     /// How many leases of a pod are followed. The newest stay, because others may have finished the older jobs.
     private static let leaseLimit: Int = 64
 
@@ -24,29 +28,50 @@ struct JobOutcomes: Sendable {
         /// This also counts a job that has failed again. Only a rest lets an old pod try that job.
         var failures: Int = 0
         /// Why the first job failed.
-        var reason: String = "earlier jobs of this release have failed, and none has succeeded since"
-        /// By the queues of those jobs: how many jobs had been finished there at the first failure.
-        var finishedBefore: [String: UInt64] = [:]
-        /// How many jobs others had finished since, at the latest failure.
-        var lead: UInt64 = 0
-        /// The pod has failed again after a rest in which others finished jobs. Later bad input does not excuse that.
+        var reason: String = ""
+        /// By the queues that the pod asks: how many jobs had been finished there when it was last looked at.
+        var finished: [String: UInt64] = [:]
+        var firstAsked: MonotonicTime?
+        var inUseUntil: MonotonicTime = .zero
+        /// Whether others have finished a job since the pod's first failure, and since its latest.
+        var isBehind: Bool = false
+        var isFurtherBehind: Bool = false
+        /// The old pods have failed jobs too.
+        var isExcused: Bool = false
+        /// The pod has failed again after a rest, while the old pods were finishing their jobs. Nothing excuses that.
         var isConfirmed: Bool = false
         var restsUntil: MonotonicTime = .zero
         var rest: TimeSpan = .zero
 
         var hasStreak: Bool { isConfirmed || failures >= JobOutcomes.streak }
+        var isFault: Bool { isConfirmed || failed.count == JobOutcomes.streak && isBehind && !isExcused }
 
-        func finishedByOthers(_ queues: QueueMachine) -> UInt64 {
-            finishedBefore.reduce(0) { $0 + max(queues.deletedJobs(in: $1.key), $1.value) - $1.value }
+        mutating func ask(_ tubes: [String], in queues: QueueMachine, now: MonotonicTime) {
+            firstAsked = firstAsked ?? now
+            for tube in tubes where finished[tube] == nil && finished.count < JobOutcomes.leaseLimit {
+                finished[tube] = queues.deletedJobs(in: tube)
+            }
         }
 
-        func isFault(_ queues: QueueMachine) -> Bool {
-            isConfirmed || failed.count == JobOutcomes.streak && finishedByOthers(queues) > 0
+        mutating func look(at queues: QueueMachine, now: MonotonicTime) {
+            for (tube, count) in finished where queues.deletedJobs(in: tube) != count {
+                finished[tube] = queues.deletedJobs(in: tube)
+                inUseUntil = now + JobOutcomes.useTime
+                if failures > 0 { (isBehind, isFurtherBehind) = (true, true) }
+            }
         }
 
-        /// Only after a streak is it worth waiting for the jobs that others are still running.
-        func hasFurtherJobs(_ queues: QueueMachine, isBusy: Bool) -> Bool {
-            finishedBefore.keys.contains { (hasStreak || isBusy ? queues.openJobs(in: $0) : queues.readyCount($0)) > 0 }
+        /// Whether the next jobs may show more. Only after a streak is it worth waiting for those that others still run.
+        func isUndecided(_ queues: QueueMachine, isBusy: Bool, now: MonotonicTime) -> Bool {
+            guard failures > 0 else {
+                let idle: TimeSpan = now - (firstAsked ?? now)
+                return !isBusy && now < inUseUntil && idle >= JobOutcomes.useTime && idle < JobOutcomes.turnTime
+            }
+            return now < inUseUntil
+                || !isExcused
+                    && finished.keys.contains {
+                        (hasStreak || isBusy ? queues.openJobs(in: $0) : queues.readyCount($0)) > 0
+                    }
         }
     }
 
@@ -71,11 +96,11 @@ struct JobOutcomes: Sendable {
             }
         }
 
-        func notice(_ queues: QueueMachine) -> ContainerNotice.Kind? {
-            if doubt?.isFault(queues) == true { return .failingJobs }
-            guard case .new(let comparison) = side else { return balance > 0 ? .latestJobsFailed : nil }
-            let isUndecided: Bool = doubt?.hasFurtherJobs(queues, isBusy: !held.isEmpty) == true
-            return comparison.hasLevel8Rules && isUndecided ? .latestJobsFailed : nil
+        func notice(_ queues: QueueMachine, now: MonotonicTime) -> ContainerNotice.Kind? {
+            if doubt?.isFault == true { return .failingJobs }
+            guard case .new(let comparison) = side else { return balance > 0 ? .noRecentSuccess : nil }
+            let isUndecided: Bool = doubt?.isUndecided(queues, isBusy: !held.isEmpty, now: now) == true
+            return comparison.hasLevel8Rules && isUndecided ? .noRecentSuccess : nil
         }
 
         mutating func take(_ side: RolloutSide) {
@@ -85,7 +110,7 @@ struct JobOutcomes: Sendable {
             guard doubt != nil else { return }
             switch side {
             case .uninvolved: doubt = Doubt()
-            case .new(let comparison): if comparison.doOldJobsFail, doubt?.isConfirmed == false { doubt = Doubt() }
+            case .new(let comparison): if comparison.doOldJobsFail, doubt?.failures ?? 0 > 0 { doubt?.isExcused = true }
             // The pod of a bad release keeps its notice, so that a correction replaces it first.
             case .old: break
             }
@@ -98,7 +123,9 @@ struct JobOutcomes: Sendable {
     private var followed: ChangeMark?
 
     /// Returns the report with the notice, if the pod has one. `side` is nil if the pod takes no jobs for a workload.
-    mutating func adding(to report: PodReport, side: RolloutSide?, _ queues: QueueMachine) -> PodReport {
+    mutating func adding(to report: PodReport, side: RolloutSide?, _ queues: QueueMachine, now: MonotonicTime)
+        -> PodReport
+    {
         let known: PodReport? = pods[report.name]?.report
         // An earlier pod of this name may still be ending.
         if let known, (report.uid, report.generation) < (known.uid, known.generation) { return report }
@@ -110,13 +137,14 @@ struct JobOutcomes: Sendable {
             || known?.status.containers.map(\.updateCount) != report.status.containers.map(\.updateCount)
         {
             pods[report.name] = Pod(report: report)
-            if case .new(let comparison) = side {
-                pods[report.name]?.doubt?.isConfirmed = comparison.inheritsFault && !comparison.doOldJobsFail
+            if case .new(let comparison) = side, comparison.inheritsFault {
+                let reason: String = "earlier jobs of this release have failed, and none has succeeded since"
+                pods[report.name]?.doubt = Doubt(reason: reason, isConfirmed: true)
             }
         }
         pods[report.name]?.report = report
         place(report.name, on: side)
-        return tell(report.name, queues) ?? report
+        return tell(report.name, queues, now: now) ?? report
     }
 
     /// Learns on which side of its rollout each pod stands.
@@ -162,6 +190,8 @@ struct JobOutcomes: Sendable {
         guard pods[name]?.isCounted == true else { return }
         switch command {
         case .pipeline(let parts): for part in parts { count(part, of: name, in: queues, now: now) }
+        case .reserve(let tubes, _, _):
+            if case .new? = pods[name]?.side { pods[name]?.doubt?.ask(tubes, in: queues, now: now) }
         case .delete(let id, _), .complete(let id, _, _): succeed(id, of: name)
         case .fail(let id, _, let failure, _): fail(id, of: name, failure.reason, queues, now: now)
         case .bury(let id, _, _): fail(id, of: name, "it has buried job \(id)", queues, now: now)
@@ -188,25 +218,22 @@ struct JobOutcomes: Sendable {
         defer { pods[name] = pod }
         pod.held[id] = nil
         if case .old = pod.side { pod.balance = min(pod.balance + 1, 2) }
-        guard case .new(let comparison) = pod.side, var doubt = pod.doubt,
-            doubt.isConfirmed || !comparison.doOldJobsFail
-        else { return }
-        let lead: UInt64 = doubt.finishedByOthers(queues)
-        if doubt.hasStreak, now >= doubt.restsUntil, lead > doubt.lead { doubt.isConfirmed = true }
-        if doubt.failed.isEmpty { doubt.reason = reason }
-        doubt.failures += 1
-        if doubt.failed.count < JobOutcomes.streak { doubt.failed.insert(id) }
-        if let tube = queues.tube(ofJob: id), doubt.finishedBefore[tube] == nil,
-            doubt.finishedBefore.count < JobOutcomes.leaseLimit
-        {
-            doubt.finishedBefore[tube] = queues.deletedJobs(in: tube)
+        guard case .new(let comparison) = pod.side, var doubt = pod.doubt else { return }
+        doubt.ask([queues.tube(ofJob: id)].compactMap(\.self), in: queues, now: now)
+        doubt.look(at: queues, now: now)
+        if comparison.doOldJobsFail {
+            doubt.isExcused = true
+        } else if doubt.hasStreak, now >= doubt.restsUntil, doubt.isFurtherBehind {
+            doubt.isConfirmed = true
         }
+        if doubt.failed.isEmpty { doubt.reason = reason }
+        (doubt.failures, doubt.isFurtherBehind) = (doubt.failures + 1, false)
+        if doubt.failed.count < JobOutcomes.streak { doubt.failed.insert(id) }
         // Jobs that ran side by side fail together, and earn one rest.
         if doubt.hasStreak, now >= doubt.restsUntil {
             doubt.rest = min(max(doubt.rest + doubt.rest, .seconds(1)), JobOutcomes.longestRest)
             doubt.restsUntil = now + doubt.rest
         }
-        doubt.lead = lead
         pod.doubt = doubt
     }
 
@@ -217,18 +244,20 @@ struct JobOutcomes: Sendable {
     }
 
     /// The reports of the pods whose notice has begun or ended.
-    mutating func takeNews(_ queues: QueueMachine) -> [PodReport] {
+    mutating func takeNews(_ queues: QueueMachine, now: MonotonicTime) -> [PodReport] {
         guard !involved.isEmpty else { return [] }
-        let changed: [String] = involved.filter { pods[$0]?.told != pods[$0]?.notice(queues) }.sorted()
+        for name in involved { pods[name]?.doubt?.look(at: queues, now: now) }
+        let changed: [String] = involved.filter { pods[$0]?.told != pods[$0]?.notice(queues, now: now) }.sorted()
         involved = involved.filter { pods[$0]?.side ?? .uninvolved != .uninvolved }
-        return changed.compactMap { tell($0, queues) }
+        return changed.compactMap { tell($0, queues, now: now) }
     }
 
-    private mutating func tell(_ name: String, _ queues: QueueMachine) -> PodReport? {
+    private mutating func tell(_ name: String, _ queues: QueueMachine, now: MonotonicTime) -> PodReport? {
         guard let pod = pods[name] else { return nil }
         var report: PodReport = pod.report
-        pods[name]?.told = pod.notice(queues)
-        guard let kind = pod.notice(queues), let container = report.status.containers.first(where: { !$0.isInit })
+        pods[name]?.told = pod.notice(queues, now: now)
+        guard let kind = pod.notice(queues, now: now),
+            let container = report.status.containers.first(where: { !$0.isInit })
         else {
             return report
         }
@@ -245,6 +274,6 @@ extension NodeCore {
         let workload: WorkloadRecord? = state.scheduling.pod(named: report.name)
             .flatMap { state.scheduling.workload(of: $0) }.flatMap { $0.definition.template.takesJobs ? $0 : nil }
         let side: RolloutSide? = workload.map { state.scheduling.rolloutSides(of: $0)[report.name] ?? .uninvolved }
-        return jobOutcomes.adding(to: report, side: side, state.queues)
+        return jobOutcomes.adding(to: report, side: side, state.queues, now: now)
     }
 }

@@ -325,7 +325,7 @@ public struct NodeCore: Sendable {
         settleWithheldReserves()
         jobOutcomes.follow(state.scheduling)
         jobOutcomes.countDroppedJobs(in: state.queues, now: now)
-        for report in jobOutcomes.takeNews(state.queues) { podReports.add(report, dueAt: now) }
+        for report in jobOutcomes.takeNews(state.queues, now: now) { podReports.add(report, dueAt: now) }
         // Applying an entry can wake waiting commands, which are proposed in the next round. The loop ends early when a
         // round applies nothing; eight rounds are a safety limit.
         for _ in 0..<8 {

@@ -32,9 +32,9 @@ public struct ContainerNotice: Hashable, Sendable, CustomStringConvertible {
         case slowShard
         /// No queue job has succeeded in a pod since it got its containers, and some have failed.
         case failingJobs
-        /// The latest queue jobs of a pod in a rollout have failed, perhaps for their input. Needs
+        /// The latest queue jobs of an old pod in a rollout have failed, or a new one has yet to finish one. Needs
         /// ``FeatureLevel/judgedRollouts``.
-        case latestJobsFailed
+        case noRecentSuccess
 
         public var text: String {
             switch self {
@@ -56,7 +56,7 @@ public struct ContainerNotice: Hashable, Sendable, CustomStringConvertible {
             case .partialAnswers: "gives partial answers"
             case .slowShard: "has a slow shard"
             case .failingJobs: "has only failed jobs"
-            case .latestJobsFailed: "has failed its latest jobs"
+            case .noRecentSuccess: "has no recent success with a queue job"
             }
         }
     }

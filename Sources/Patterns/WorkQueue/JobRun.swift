@@ -228,9 +228,9 @@ final class JobRun {
 
     /// Returns a job whose command was cut short, with a record that costs it no attempt.
     private func interrupt() {
-        let ran: TimeSpan = .seconds((worker.loop.now - launchedAt).milliseconds / 1_000)
+        let seconds: Int64 = (worker.loop.now - launchedAt).milliseconds / 1_000
         let record: JobFailure = JobFailure(
-            exitCode: nil, reason: "it was cut after \(ran), because its worker was stopped")
+            exitCode: nil, reason: "it was cut after \(seconds)s, because its worker was stopped")
         worker.report("worker: item \(job.id): \(record.reason)")
         beginReport()
         worker.service.featureLevel { [weak self, job] level in

@@ -64,6 +64,7 @@ public struct WorkerOptions: Sendable {
 
     /// The delay of a failed item that has been reserved `reserves` times.
     func delay(reserves: UInt32) -> TimeSpan {
-        BackOff(first: firstDelay ?? .seconds(1), longest: longestDelay).delay(afterFailures: Int(reserves) - 1)
+        let first: TimeSpan = firstDelay ?? .seconds(1)
+        return BackOff(first: first, longest: max(first, longestDelay)).delay(afterFailures: Int(reserves) - 1)
     }
 }

@@ -88,7 +88,7 @@ struct PodWatch: Sendable {
         let isLooping: Bool =
             isCurrent && hasCrashed && workload.isJudged && workload.history.open != nil && pod.isInCrashLoop
         let isSound: Bool =
-            pod.isUp && !failsJobs && !(isOnTrial && isCurrent && pod.hasFailedLatestJobs) && !hasRelapsed && !isLooping
+            pod.isUp && !failsJobs && !(isOnTrial && isCurrent && pod.lacksRecentSuccess) && !hasRelapsed && !isLooping
         if !isSound || present.restarts != restarts { (soundSince, counts) = (nil, false) }
         (restarts, updates) = present
         if isSound, !counts {
@@ -176,7 +176,7 @@ extension PodRecord {
     /// Nodes report this only for a new pod that they can compare with old ones.
     package var failsAllJobs: Bool { status.recordedFindings.notices.contains { $0.kind == .failingJobs } }
 
-    var hasFailedLatestJobs: Bool { status.recordedFindings.notices.contains { $0.kind == .latestJobsFailed } }
+    var lacksRecentSuccess: Bool { status.recordedFindings.notices.contains { $0.kind == .noRecentSuccess } }
 
     fileprivate var restartsAndUpdates: (restarts: Int, updates: Int) {
         status.containers.reduce((0, 0)) { ($0.0 + $1.restartCount, $0.1 + $1.updateCount) }

@@ -95,7 +95,9 @@ extension SchedulingMachine {
             (command, remedies) = (last, remedies.dropLast())
         }
         let steps: String = (remedies + ["take the change back"]).joined(separator: ", and ")
-        return RolloutAdvice(remedy: "apply a correction, or \(steps)", command: command, isCure: true)
+        let isOutage: Bool = history.open?.verdict.reason.hasSuffix(RolloutVerdict.outageNote) == true
+        let first: String = isOutage ? "mend what old and new pods depend on" : "apply a correction"
+        return RolloutAdvice(remedy: "\(first), or \(steps)", command: command, isCure: true)
     }
 
     /// The latest change, and while it is open also what to do if it does not succeed. Nil if no change is recorded.

@@ -15,7 +15,7 @@ package enum RolloutSide: Equatable, Sendable {
         package var inheritsFault: Bool = false
         /// An old pod is ready to work in the new one's place.
         package var hasSubstitute: Bool = true
-        /// All nodes know the notice `latestJobsFailed`.
+        /// All nodes know the notice `noRecentSuccess`.
         package var hasLevel8Rules: Bool = true
     }
 }
@@ -29,7 +29,7 @@ extension SchedulingMachine {
         // The pods of an earlier bad release are no measure.
         let old: [PodRecord] = all.filter { outdated.contains($0.name) && !$0.deleting && !$0.failsAllJobs }
         let isTrial: Bool = workload.trialTime > .zero && !workload.history.isReturn && !old.isEmpty
-        let failing: Int = old.count(where: \.hasFailedLatestJobs)
+        let failing: Int = old.count(where: \.lacksRecentSuccess)
         let new: RolloutSide = .new(
             RolloutSide.Comparison(
                 doOldJobsFail: failing * 2 >= old.count, inheritsFault: change.verdict.hasFailedJobs,

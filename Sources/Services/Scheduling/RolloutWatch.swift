@@ -145,14 +145,14 @@ struct RolloutWatch: Sendable {
         if let fault = faults.first(where: { $0.pod == last.pod && last.isInTrouble })
             ?? faults.first(where: { now - $0.since >= $0.what.minimumDuration })
         {
-            let reason: String = fault.what.text + (hasOldPodFailed ? "; old pods have failed too" : "")
+            let reason: String = fault.what.text + (hasOldPodFailed ? RolloutVerdict.outageNote : "")
             verdict = RolloutVerdict(state: .stalled, reason: reason, pod: fault.pod)
         } else if last.isInTrouble, !hasAdvanced, counted < max(new.count, 1) {
             // A pod that crashes late looks sound between its crashes.
             verdict = last
         } else if isOnTrial, counted > 0 {
             verdict.reason = "a new pod must lead for \(workload.trialTime)"
-        } else if let doubted = new.first(where: \.pod.hasFailedLatestJobs) {
+        } else if let doubted = new.first(where: \.pod.lacksRecentSuccess) {
             verdict.reason = "no job has succeeded in \(doubted.pod.name) yet"
         } else if !hasPassed, workload.minReadyTime == .zero, workload.trialTime > .zero, !isOnTrial,
             new.contains(where: \.pod.isUp)

@@ -52,7 +52,7 @@ extension SchedulingMachine {
         }
         // When a WorkQueue scales down, a busy worker may stay although its pod number is not below `replicas`, and an
         // idle worker goes instead. Count such a worker too.
-        if record.id.kind == "WorkQueue", pods.allSatisfy(record.matches) {
+        if record.id.kind == "WorkQueue", pods.allSatisfy({ $0.deleting || record.matches($0) }) {
             updated = min(pods.count { !$0.deleting }, record.replicas)
         }
         let standby = Set(pods.contains(where: \.isReady) ? pods.filter(\.isStandby).map(\.name) : [])

@@ -28,6 +28,9 @@ public struct RolloutVerdict: Hashable, Sendable {
     /// All queue jobs of a new pod have failed. Its replacement does not count merely because it is idle.
     var hasFailedJobs: Bool = false
 
+    /// Ends the reason if old pods have crashed or failed their probes too.
+    static let outageNote: String = "; old pods have failed too"
+
     public var isInTrouble: Bool { state == .stalled || state == .failed }
 }
 

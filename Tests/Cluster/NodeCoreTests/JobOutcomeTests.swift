@@ -19,7 +19,8 @@ import Testing
         container.updateCount = updates
         let status = PodStatus(phase: .running, containers: [container])
         let report = PodReport(name: "p", uid: 1, generation: 1, node: NodeID(high: 1, low: 1), status: status)
-        return outcomes.adding(to: report, side: side, queues).status.recordedFindings.notices.first?.kind
+        _ = outcomes.takeNews(queues, now: now)
+        return outcomes.adding(to: report, side: side, queues, now: now).status.recordedFindings.notices.first?.kind
     }
 
     private mutating func fail(_ ids: UInt64...) {
@@ -42,7 +43,7 @@ import Testing
         seen.append(notice())
         succeed()
         seen.append(notice())
-        #expect(seen == [nil, .latestJobsFailed, .failingJobs, nil])
+        #expect(seen == [nil, .noRecentSuccess, .failingJobs, nil])
     }
 
     @Test mutating func failuresThatNoOldPodCanBeComparedWithHoldNothingUp() {
@@ -50,8 +51,8 @@ import Testing
         fail(1, 2, 3, 4)
         let undecided = notice()
         _ = queues.apply(.purge(tube: "t"), index: 2, now: 0)
-        let news = outcomes.takeNews(queues).map(\.status.recordedFindings.isEmpty)
-        #expect(undecided == .latestJobsFailed && news == [true])
+        let news = outcomes.takeNews(queues, now: now).map(\.status.recordedFindings.isEmpty)
+        #expect(undecided == .noRecentSuccess && news == [true])
     }
 
     @Test(arguments: [false, true]) mutating func oldPodsThatFailTooExcuseAllButAConfirmedFault(failsAgain: Bool) {
@@ -63,8 +64,23 @@ import Testing
         _ = notice(Self.excused)
         fail(5, 6, 7)
         finishElsewhere(19)
-        let last = notice(Self.excused)
-        #expect(last == (failsAgain ? .failingJobs : nil))
+        let busy = notice(Self.excused)
+        let isResting = outcomes.isResting("p", now: now)
+        now = now + .seconds(5)
+        let idle = notice()
+        #expect([busy, idle] == (failsAgain ? [.failingJobs, .failingJobs] : [.noRecentSuccess, nil]) && isResting)
+    }
+
+    @Test mutating func anIdlePodWaitsForItsTurnWhileOthersFinishJobs() {
+        _ = notice()
+        outcomes.count(.reserve(tubes: ["t"], holder: 1, count: 1), of: "p", in: queues, now: now)
+        var seen: [Bool] = []
+        for (id, seconds) in zip(1...4 as ClosedRange<UInt64>, [1, 8, 50, 2] as [Int64]) {
+            now = now + .seconds(seconds)
+            finishElsewhere(id)
+            seen.append(notice() != nil)
+        }
+        #expect(seen == [false, true, true, false])
     }
 
     @Test mutating func anOldPodReportsWhileItsLatestJobsFail() {
@@ -73,7 +89,7 @@ import Testing
             if succeeds { succeed() } else { fail(1) }
             seen.append(notice(.old(isCompared: true)))
         }
-        #expect(seen.map { $0 == .latestJobsFailed } == [false, false, false, false, true, true, true, false])
+        #expect(seen.map { $0 == .noRecentSuccess } == [false, false, false, false, true, true, true, false])
     }
 
     @Test mutating func aPodRestsLongerAfterEachFailureOfAStreak() {
@@ -102,6 +118,6 @@ import Testing
         let before = [notice(), notice(updates: 1)]
         fail(4)
         let after = [notice(updates: 1), notice(updates: 2)]
-        #expect(before == [nil, nil] && after == [.latestJobsFailed, nil])
+        #expect(before == [nil, nil] && after == [.noRecentSuccess, nil])
     }
 }

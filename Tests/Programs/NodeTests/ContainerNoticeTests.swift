@@ -80,8 +80,8 @@ import Testing
         var status = PodStatus(message: "the image is old")
         status.add(written)
         #expect(status.findings.notices == written)
-        // Below feature level 4, only the message is stored.
-        #expect(PodStatus(message: status.message).findings.notices == written)
+        // Below feature level 4, only the message is stored. It never has the kind of level 8.
+        #expect(PodStatus(message: status.message).findings.notices == written.filter { $0.kind != .noRecentSuccess })
     }
 
     @Test func theLastErrorLineIsOfTheRunThatEnded() throws {

@@ -104,7 +104,7 @@ import Wire
 
     @Test func failedJobsThatProveNothingYetOnlyDelayTheTrial() {
         var web = running()
-        web.notices = ["web-3": .latestJobsFailed]
+        web.notices = ["web-3": .noRecentSuccess]
         web.apply(3, image: "v2")
         web.settle(200)
         #expect(verdict(web) == .progressing && web.outline == ["0 v1", "1 v1", "2 v1", "3 v2"])

@@ -49,7 +49,7 @@ extension ProblemList {
                 error: "container \(notice.container): \(notice.text)",
                 remedy: "raise the container's CPU limit, or add replicas", command: ["describe", "pod", pod.name])
         case .readinessProbe, .livenessProbe, .startupProbe, .crashLoop, .outOfMemory, .unsentLogs, .lostLines,
-            .cannotVerify, .slowShard, .failingJobs, .latestJobsFailed:
+            .cannotVerify, .slowShard, .failingJobs, .noRecentSuccess:
             return nil
         }
     }
