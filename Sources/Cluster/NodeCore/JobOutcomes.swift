@@ -49,13 +49,13 @@ struct JobOutcomes: Sendable {
         mutating func ask(_ tubes: [String], in queues: QueueMachine, now: MonotonicTime) {
             firstAsked = firstAsked ?? now
             for tube in tubes where finished[tube] == nil && finished.count < JobOutcomes.leaseLimit {
-                finished[tube] = queues.deletedJobs(in: tube)
+                finished[tube] = queues.finishedJobs(in: tube)
             }
         }
 
         mutating func look(at queues: QueueMachine, now: MonotonicTime) {
-            for (tube, count) in finished where queues.deletedJobs(in: tube) != count {
-                finished[tube] = queues.deletedJobs(in: tube)
+            for (tube, count) in finished where queues.finishedJobs(in: tube) != count {
+                finished[tube] = queues.finishedJobs(in: tube)
                 inUseUntil = now + JobOutcomes.useTime
                 if failures > 0 { (isBehind, isFurtherBehind) = (true, true) }
             }

@@ -103,8 +103,8 @@ extension QueueMachine {
         tubeIndex[tube].flatMap { tubeTable[$0] }.map { $0.ready.count + $0.reserved } ?? 0
     }
 
-    /// How many jobs of a tube have ever been deleted.
-    public func deletedJobs(in tube: String) -> UInt64 { tubeIndex[tube].flatMap { tubeTable[$0]?.deletes } ?? 0 }
+    /// How many jobs of a tube this replica has seen workers finish.
+    public func finishedJobs(in tube: String) -> UInt64 { tubeIndex[tube].flatMap { tubeTable[$0]?.finished } ?? 0 }
 
     public func jobs(heldBy holder: UInt64) -> Set<UInt64> { holders[holder] ?? [] }
 

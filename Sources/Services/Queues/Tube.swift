@@ -40,6 +40,8 @@ struct Tube: Sendable {
     var workerFreed: (at: UInt64, tube: String)?
     /// How long the slowest of the recently finished jobs was reserved, in milliseconds. Not in snapshots.
     private(set) var longestRun: UInt64?
+    /// How many jobs workers have finished, which leaves out cancelled and purged ones. Not in snapshots.
+    private(set) var finished: UInt64 = 0
 
     /// The size limit of a job, if that is the only limit that a put must check. Nil if the tube also limits its number
     /// of jobs or its total bytes.
@@ -57,6 +59,7 @@ struct Tube: Sendable {
 
     /// Updates `longestRun` for a finished job. The value decays: after about 700 shorter runs it has halved.
     mutating func noteFinished(after milliseconds: UInt64) {
+        finished += 1
         let fadingShift: UInt64 = 10
         longestRun = max(milliseconds, longestRun.map { $0 - $0 >> fadingShift } ?? 0)
     }

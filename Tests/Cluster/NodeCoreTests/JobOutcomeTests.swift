@@ -31,7 +31,8 @@ import Testing
         outcomes.count(.pipeline([.delete(id: 9, lease: 1)]), of: "p", in: queues, now: now)
     }
     private mutating func finishElsewhere(_ id: UInt64) {
-        _ = queues.apply(.delete(id: id, lease: nil), index: 2, now: 0)
+        guard case .reserved(let jobs) = queues.apply(.reserveJob(id: id, holder: 3), index: 2, now: 0) else { return }
+        _ = queues.apply(.delete(id: id, lease: jobs[0].lease), index: 3, now: 0)
     }
 
     @Test mutating func aPodIsAtFaultOnceOthersFinishJobsAndItsOwnHaveAllFailed() {
