@@ -12,7 +12,7 @@ import Wire
 final class QueueLink {
     /// How long a request is repeated, beyond its wait. This outlasts an agent's restart, and stays far below the ten
     /// minutes for which the cluster recognises a repeated command.
-    private static let patience: TimeSpan = .seconds(120)
+    private static let waitLimit: TimeSpan = .seconds(120)
     private static let retryPause: TimeSpan = .milliseconds(100)
 
     private struct Request {
@@ -33,7 +33,7 @@ final class QueueLink {
     /// What has been counted since the last ``QueueLinkMessage/use(_:_:)``.
     private var counts: BeanstalkCounts = BeanstalkCounts()
     private let retryTimer: LoopTimer
-    private let patienceTimer: LoopTimer
+    private let limitTimer: LoopTimer
     /// Holds the link from its client's end until that client's jobs are returned.
     private var keepAlive: QueueLink?
     private var isClosed: Bool = false
@@ -46,7 +46,7 @@ final class QueueLink {
         var random: SystemRandomNumberGenerator = SystemRandomNumberGenerator()
         session = SessionID(using: &random)
         retryTimer = LoopTimer(loop: loop)
-        patienceTimer = LoopTimer(loop: loop)
+        limitTimer = LoopTimer(loop: loop)
         adopt(node)
     }
 
@@ -75,7 +75,7 @@ final class QueueLink {
     func endWait() {
         guard let until = request?.waitUntil, until > loop.now else { return }
         request?.waitUntil = loop.now
-        limitPatience()
+        startLimitTimer()
         send(.endWait)
     }
 
@@ -122,7 +122,7 @@ final class QueueLink {
         isClosed = true
         request = nil
         retryTimer.close()
-        patienceTimer.close()
+        limitTimer.close()
         node.take()?.close()
         keepAlive = nil
     }
@@ -131,18 +131,18 @@ final class QueueLink {
 
     private func ask(_ request: Request) {
         self.request = request
-        limitPatience()
+        startLimitTimer()
         sendRequest()
     }
 
-    private func limitPatience() {
+    private func startLimitTimer() {
         let start: MonotonicTime = request?.waitUntil ?? loop.now
         // A plain `reserve` waits without end.
         guard start - loop.now < TimeSpan(nanoseconds: .max / 2) else { return }
-        patienceTimer.start(at: start + QueueLink.patience) { [weak self] in
+        limitTimer.start(at: start + QueueLink.waitLimit) { [weak self] in
             guard let self, let request else { return }
             reportToStandardError(
-                "ambassador: a queue client is disconnected after \(QueueLink.patience): \(request.lastError)")
+                "ambassador: a queue client is disconnected after \(QueueLink.waitLimit): \(request.lastError)")
             // The node drops a request with its link.
             if node != nil { lose() }
             complete(.unavailable)
@@ -178,7 +178,7 @@ final class QueueLink {
     }
 
     private func complete(_ outcome: BeanstalkSession.Outcome) {
-        patienceTimer.stop()
+        limitTimer.stop()
         let ended: Request? = request.take()
         ended?.then(outcome)
     }
