@@ -49,3 +49,44 @@ def test_a_child_leaves_its_parents_work_alone(local: LocalCluster, tmp_path: Pa
             pool.terminate_workers()
     """
     assert local.script(tmp_path, script) == "True\n" * 4 + "['b', 'c']\n0 ['b', 'c'] 1\n"
+
+
+def test_sigterm_ends_a_child_that_has_only_just_been_forked(local: LocalCluster, tmp_path: Path) -> None:
+    script = """
+        import os, signal, time, coterie
+
+        coterie.connect().queue("just-forked")
+        endings = set()
+        for _ in range(50):
+            if (child := os.fork()) == 0:
+                time.sleep(60)
+                os._exit(0)
+            os.kill(child, signal.SIGTERM)
+            endings.add(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
+            if 0 in endings:
+                break
+        print(endings, signal.pthread_sigmask(signal.SIG_BLOCK, []))
+    """
+    assert local.script(tmp_path, script) == "{-15} set()\n"
+
+
+def test_a_pools_worker_handles_sigterm_only_in_a_loop_over_jobs(local: LocalCluster, tmp_path: Path) -> None:
+    """With a handler, an idle worker can miss the signal with which its pool ends it, and the pool then waits forever."""
+    script = """
+        import multiprocessing, signal, coterie
+
+        cluster = coterie.connect()
+
+        def is_handled():
+            return signal.getsignal(signal.SIGTERM) != signal.SIG_DFL
+
+        def work():
+            queue = cluster.queue("in-a-pool")
+            queue.put_many(["one", "two"])
+            queue.reserve(0).done()
+            return is_handled(), [is_handled() for _ in queue.jobs(timeout=0)], is_handled()
+
+        with multiprocessing.get_context("fork").Pool(1) as pool:
+            print(pool.apply(work))
+    """
+    assert local.script(tmp_path, script) == "(False, [True], False)\n"

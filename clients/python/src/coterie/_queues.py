@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -87,14 +88,12 @@ class Queue:
         def is_stopped() -> bool:
             return _sigterm.Counted.signals != signals
 
-        try:
+        with _sigterm.loop(), contextlib.closing(ahead):
             while not is_stopped() and (reservation := ahead.take() or self._reserve(timeout, ahead, is_stopped)):
                 if is_stopped():
                     return reservation._give_back()
                 ahead.begin(reservation)
                 yield reservation
-        finally:
-            ahead.close()
 
     def _reserve(
         self, timeout: float | None, ahead: JobAhead[Reservation] | None, is_stopped: Callable[[], bool] = bool

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import _thread
 import contextlib
+import multiprocessing
 import os
 import signal
 import threading
@@ -30,6 +31,8 @@ _held: weakref.WeakValueDictionary[int, Held] = weakref.WeakValueDictionary()
 #: The requests under way that take or end jobs: their thread, and whether they wait for a job.
 _requests: dict[object, tuple[int, bool]] = {}
 _is_ending: bool = False
+#: The threads that have blocked SIGTERM while they fork.
+_forking: set[int] = set()
 
 
 class Counted:
@@ -45,14 +48,36 @@ class Counted:
         self._handler(number, frame)
 
 
-def watch() -> None:
-    """Python lets only the main thread set a handler, which then covers the jobs of all threads."""
+def watch(is_temporary: bool = False) -> None:
+    """Python lets only the main thread set a handler, which then covers the jobs of all threads.
+
+    A daemon process keeps no handler. Python misses a signal that arrives just before a wait for a lock, which is when
+    `multiprocessing.Pool` ends its workers, and the pool would wait for that worker forever.
+    """
     handler = signal.getsignal(signal.SIGTERM)
     with contextlib.suppress(ValueError):
-        if handler == signal.SIG_DFL:
+        if handler == signal.SIG_DFL and (is_temporary or not multiprocessing.current_process().daemon):
             signal.signal(signal.SIGTERM, _handle)
         elif callable(handler) and handler is not _handle and not is_counted():
             signal.signal(signal.SIGTERM, Counted(handler))
+
+
+@contextlib.contextmanager
+def loop() -> Iterator[None]:
+    """Covers a loop over jobs, also in a daemon process."""
+    is_temporary: bool = multiprocessing.current_process().daemon and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
+    watch(is_temporary)
+    try:
+        yield
+    finally:
+        if is_temporary:
+            with contextlib.suppress(ValueError):
+                _unwatch()
+
+
+def _unwatch() -> None:
+    if signal.getsignal(signal.SIGTERM) is _handle:
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
 
 def is_counted() -> bool:
@@ -122,14 +147,27 @@ def _end(after: float = 0) -> NoReturn:
     os._exit(128 + signal.SIGTERM)
 
 
+def _block_for_fork() -> None:
+    """Python drops a signal that reaches a new child's handler before `_leave_to_parent` has run."""
+    if signal.getsignal(signal.SIGTERM) is _handle and signal.SIGTERM not in signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM]):
+        _forking.add(threading.get_ident())
+
+
+def _unblock_after_fork() -> None:
+    if threading.get_ident() in _forking:
+        _forking.remove(threading.get_ident())
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
+
+
 def _leave_to_parent() -> None:
     global _is_ending
     _is_ending = False
     _held.clear()
     _requests.clear()
-    if signal.getsignal(signal.SIGTERM) is _handle:
-        signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    _unwatch()
+    _unblock_after_fork()
+    _forking.clear()
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_leave_to_parent)
+    os.register_at_fork(before=_block_for_fork, after_in_parent=_unblock_after_fork, after_in_child=_leave_to_parent)
