@@ -64,7 +64,7 @@ def watch(is_temporary: bool = False) -> None:
 
 @contextlib.contextmanager
 def loop() -> Iterator[None]:
-    """Covers a loop over jobs, also in a daemon process."""
+    """Sets the SIGTERM handler for a loop over jobs. A daemon process loses it again afterwards: see `watch`."""
     is_temporary: bool = multiprocessing.current_process().daemon and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
     watch(is_temporary)
     try:
