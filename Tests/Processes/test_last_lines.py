@@ -10,7 +10,9 @@ import hosts
 import pytest
 from cluster import until
 
-TALKER = "touch {0}/ready; until [ -e {0}/go ]; do sleep 0.05; done; echo last line; printf unfinished; touch {0}/printed; exec sleep 999"
+#: A pod that the cluster has not yet seen running starts again, and must then print nothing.
+TALKER = ("[ -e {0}/ready ] || {{ touch {0}/ready; until [ -e {0}/go ]; do sleep 0.05; done; "
+          "echo last line; printf unfinished; touch {0}/printed; }}; exec sleep 999")
 
 
 def is_of_talk(process):
@@ -24,8 +26,9 @@ def parent_of(process):
     return int(Path(f"/proc/{process['pid']}/stat").read_text().rpartition(")")[2].split()[1])
 
 
+@pytest.mark.parametrize("role", ["app", "init"])
 @pytest.mark.parametrize("sandbox", ["namespaces", "none"])
-def test_lines_that_wait_in_a_pipe_survive_the_agent(new_cluster, sandbox):
+def test_lines_that_wait_in_a_pipe_survive_the_agent(new_cluster, sandbox, role):
     with new_cluster(1, "--sandbox", sandbox) as cluster:
         client, node, marks = cluster.client(), cluster["n0"], cluster.directory / "marks"
         marks.mkdir()
@@ -33,6 +36,10 @@ def test_lines_that_wait_in_a_pipe_survive_the_agent(new_cluster, sandbox):
         application = {"name": "app", "image": "localhost/host", "command": ["sh", "-c", TALKER.format(marks if sandbox == "none" else "/marks")]}
         spec = {"restartPolicy": "Never", "containers": [application], "initContainers": [
             {"name": "logs", "image": "localhost/host", "restartPolicy": "Always", "command": ["coterie", "sidecar", "logs", "--to", "coterie:"]}]}
+        if role == "init":
+            # An init container prints before the agent has seen the pod run, as a quick application can.
+            spec["initContainers"].append(application)
+            spec["containers"] = [{"name": "later", "image": "localhost/host", "command": ["true"]}]
         if sandbox != "none":
             application["volumeMounts"] = [{"name": "marks", "mountPath": "/marks"}]
             spec["volumes"] = [{"name": "marks", "hostPath": {"path": str(marks)}}]

@@ -57,7 +57,7 @@ extension Agent {
 
     /// Arranges that the logs of pods with a log sidecar are stored after a crash of this host. See ``LeftLogs``.
     func wireLeftLogs() {
-        pods.onStarted = { [weak self] key, pod, logs in
+        pods.onPrepared = { [weak self] key, pod, logs in
             guard let self, pod.spec.hasLogSidecar else { return }
             let source: LogSource = logSource(of: pod.name, pod)
             let names: [String] = pod.spec.allContainers.map(\.name)

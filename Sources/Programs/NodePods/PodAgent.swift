@@ -86,8 +86,8 @@ package final class PodAgent {
     package var onPauseJobs: ((String, Bool) -> Void)?
     /// Whether the pod of this name holds a queue job.
     package var hasJobs: ((String) -> Bool)?
-    /// The containers of a pod have begun to run.
-    package var onStarted: ((_ key: String, PodRecord, _ logs: String) -> Void)?
+    /// A pod's directory exists, and its containers are about to start.
+    package var onPrepared: ((_ key: String, PodRecord, _ logs: String) -> Void)?
     /// Called once, with the keys of the pods that the previous agent has left running.
     package var onTakenOver: (([String]) -> Void)?
     /// Called once, when the test of the sandbox has settled ``refusal``.
@@ -140,6 +140,7 @@ package final class PodAgent {
         }
         use(options.gpus)
         runtime?.onStatus = { [weak self] key, _ in self?.statusChanged(key) }
+        runtime?.onPrepared = { [weak self] key in self?.prepared(key) }
         runtime?.onGone = { [weak self] key in self?.gone(key) }
         runtime?.onPodConnection = { [weak self] key, stream in
             guard let self, hasTakenOver, let name = RunKey(text: key)?.name else { return stream.close() }
@@ -314,15 +315,16 @@ package final class PodAgent {
         return (key, pod)
     }
 
+    private func prepared(_ text: String) {
+        guard let record = RunKey(text: text).flatMap(machine.record), let logs = runtime?.logsDirectory(key: text)
+        else { return }
+        onPrepared?(text, record, logs)
+    }
+
     private func statusChanged(_ text: String) {
         guard let (key, pod) = observation(text) else { return }
         if pod.status.phase != .pending, let began = startedAt.removeValue(forKey: key) {
             if pod.status.phase != .failed { starts.add(loop.now - began) }
-            if pod.status.phase == .running, let record = machine.record(of: key),
-                let logs = runtime?.logsDirectory(key: text)
-            {
-                onStarted?(text, record, logs)
-            }
         }
         if pod.status.reason == PodStatus.unkillable, unkillable.insert(key).inserted {
             onLog?(.warning, "the pod \(key.name) cannot end: \(pod.status.message)")
