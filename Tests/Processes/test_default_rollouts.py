@@ -241,7 +241,8 @@ def test_a_kick_takes_delayed_jobs_only_when_asked(client):
     assert client.run("queue", "kick", "web", "--id", "3") == "kicked 1\n" and jobs(client, "ready")[0]["id"] == 3
     assert [client.run("queue", "kick", "web", *count) for count in (["1"], [], ["100"])] == ["kicked 1\n", "kicked 2\n", "kicked 0\n"]
     assert "is not buried" in client.attempt("queue", "kick", "web", "--id", delayed[0]).stderr and states() == [4, 2500, 0]
-    assert client.run("queue", "kick", "web", "--delayed") == "kicked 2500\n" and states() == [2504, 0, 0]
+    assert f"kicked only {delayed[0]}\n" in client.attempt("queue", "kick", "web", "--delayed", "--id", delayed[0], "--id", "9999").stderr
+    assert client.run("queue", "kick", "web", "--delayed") == "kicked 2499\n" and states() == [2504, 0, 0]
 
 
 def test_a_buried_job_swallows_no_put(new_cluster):

@@ -211,7 +211,16 @@ struct QueueKick: ParsableCommand {
         let (tube, count, ids): (String, Int, [UInt64]) = (tube, count ?? .max, Set(id).sorted())
         let state: JobState = delayed ? .delayed : .buried
         try Invocation.withClient { client in
-            for id in ids { try await QueueAPI(client).kick(tube, job: id, state: state) }
+            for (done, id) in ids.enumerated() {
+                do throws(CoterieError) {
+                    try await QueueAPI(client).kick(tube, job: id, state: state)
+                } catch {
+                    var error: CoterieError = error
+                    let kicked: String = ids[..<done].map(String.init).joined(separator: ", ")
+                    if done > 0 { error.message += "; kicked only \(kicked)" }
+                    throw error
+                }
+            }
             let total: Int = ids.isEmpty ? try await QueueAPI(client).kick(tube, count: count, state: state) : ids.count
             if total == 0 { writeError("coterie: \(tube) has no \(state.name) job") }
             Invocation.show(["kicked": JSONValue(total)]) { _ in "kicked \(total)\n" }
