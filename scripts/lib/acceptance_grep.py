@@ -1,4 +1,4 @@
-"""Runs the quick start's first job, exactly as written there, and compares its output with plain grep's."""
+"""Runs the quick start's job with grep, exactly as written there, and compares its output with plain grep's."""
 
 import random
 import re
@@ -23,11 +23,12 @@ CASES = {
 
 def documented_command() -> str:
     page = Path(ROOT, PAGE).read_text(encoding="utf-8")
-    found = re.search(r"(?m)^[ $]*(coterie scatter (?:.*\\\n)*.*)", page)
+    commands: list[str] = re.findall(r"(?m)^[ $]*(coterie scatter (?:.*\\\n)*.*)", page)
     parts = [GREP, "< access.log", "> errors.log"]
-    if not found or not all(part in found[1] for part in parts):
-        raise Failure(f"the first `coterie scatter` command in {PAGE} must contain: {', '.join(parts)}")
-    return found[1]
+    for command in commands:
+        if all(part in command for part in parts):
+            return command
+    raise Failure(f"a `coterie scatter` command in {PAGE} must contain: {', '.join(parts)}")
 
 
 def access_log(lines: int, matches: int) -> str:
