@@ -14,6 +14,7 @@ private struct CommandInfo: Decodable {
     }
 
     var commandName: String
+    var abstract: String?
     var shouldDisplay: Bool?
     var discussion: String?
     var subcommands: [CommandInfo]?
@@ -22,6 +23,17 @@ private struct CommandInfo: Decodable {
     /// Commands that are not built are not shown, and no hint may name them.
     var shown: [CommandInfo] { (subcommands ?? []).filter { $0.shouldDisplay ?? true } }
     var all: [CommandInfo] { [self] + shown.flatMap(\.all) }
+
+    /// The rows of the table in docs/reference/cli.md for all commands below this one.
+    func rows(below prefix: String) -> [String] {
+        var found: [String] = []
+        for child in shown where child.commandName != "help" {
+            let name = prefix + child.commandName
+            found.append("| `\(name)` | \(child.abstract ?? "") |")
+            found += child.rows(below: name + " ")
+        }
+        return found
+    }
 
     static func load(_ bench: TestBench) async throws -> (root: CommandInfo, flags: Set<String>) {
         struct Tool: Decodable { var command: CommandInfo }
@@ -201,24 +213,18 @@ extension Integration {
             }
         }
 
-        @Test func thePageOfTheCommandLineSaysWhatHelpPrints() async throws {
+        @Test func thePageOfTheCommandLineListsEveryCommand() async throws {
             try await withBench { bench in
                 let (root, _) = try await CommandInfo.load(bench)
                 let page = try String(
                     contentsOf: Help.repository.appendingPathComponent("docs/reference/cli.md"), encoding: .utf8)
-                func check(_ command: CommandInfo, _ path: [String]) async throws {
-                    for child in command.shown where child.commandName != "help" {
-                        let words = path + [child.commandName]
-                        let help = try await bench.run(words + ["--help"], extra: ["COLUMNS": "100"]).stdout
-                        let own = help.split(separator: "\nOPTIONS OF EVERY COMMAND:\n").first ?? ""
-                        let expected =
-                            "### coterie \(words.joined(separator: " "))\n\n```text\n\(own.trimmingCharacters(in: .newlines))\n```\n"
-                        let isThere = page.contains(expected)
-                        #expect(isThere, "write the page again with scripts/lib/cli_page.py: it lacks \(expected)")
-                        try await check(child, words)
-                    }
-                }
-                try await check(root, [])
+                let table = try #require(page.components(separatedBy: "\n## Every command\n").dropFirst().first)
+                let listed = Set(table.components(separatedBy: "\n").filter { $0.hasPrefix("| `") })
+                let expected = Set(root.rows(below: ""))
+                let missing = expected.subtracting(listed)
+                let surplus = listed.subtracting(expected)
+                #expect(missing.isEmpty, "cli.md lacks these rows: \(missing)")
+                #expect(surplus.isEmpty, "cli.md has rows that no command has: \(surplus)")
             }
         }
 

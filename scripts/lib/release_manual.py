@@ -1,12 +1,13 @@
 """Decides which lines of a release's surface its user documentation shows. Only those are promised, and so only those are pinned.
 
+The user documentation is the pages in PAGES, and what the programs print for `--help`.
 The test is by name: a line counts if the pages have each of its names as code. It cannot tell two keys of the same name apart.
 """
 
 import inspect
 import multiprocessing.pool
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
@@ -36,10 +37,10 @@ def words_of(text: str) -> set[str]:
 
 
 class Manual:
-    """The user documentation in the sources of one release."""
+    """The user documentation of one release: the pages in its sources, and the help text of each command, by its command line."""
 
-    def __init__(self, sources: Path) -> None:
-        self.text = read(sources, PAGES)
+    def __init__(self, sources: Path, help_texts: Mapping[str, str]) -> None:
+        self.text = read(sources, PAGES) + "".join(f"\n## {command}\n```text\n{text}\n```\n" for command, text in help_texts.items())
         self.sections = [(section, words_of(section)) for section in re.split(r"(?m)^(?=##+ )", self.text)]
         self.global_options = {word for section, words in self.sections if section.startswith("## Global options") for word in words}
         self.names = words_of(code := code_of(self.text))

@@ -15,7 +15,7 @@ SOURCE = "Sources/Programs/CommandKit/Version.swift"
 PLACES = {
     'programVersion = "': [SOURCE],
     '__version__ = "': ["clients/python/src/coterie/__init__.py", "clients/snakemake/src/snakemake_executor_plugin_coterie/__init__.py"],
-    "coterie:": ["cluster-configs/kubernetes/coterie.yaml", "cluster-configs/kubernetes/restore.yaml", "docs/reference/cli.md",
+    "coterie:": ["cluster-configs/kubernetes/coterie.yaml", "cluster-configs/kubernetes/restore.yaml",
                  "cluster-configs/kubernetes-jobs/workers.yaml", "cluster-configs/kubernetes-jobs/client.yaml"],
     "newTag: ": ["cluster-configs/kubernetes/kustomization.yaml"],
 }
