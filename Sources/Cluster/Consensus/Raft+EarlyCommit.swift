@@ -6,6 +6,12 @@
 //
 // A follower may therefore know of a commit before the leader does. So a linearizable read must wait for the highest
 // index that the leader has reported as durable, and not only for the leader's commit index, see ``possiblyCommitted``.
+//
+// For the same reason, the leader answers "there is nothing" from its own state only after it has applied everything
+// that it has reported.
+//
+// A configuration change that the follower has not received yet does no harm. A majority of the old voters and a
+// majority of the new ones have a member in common, and a joint configuration needs both majorities.
 import Model
 
 extension Raft {

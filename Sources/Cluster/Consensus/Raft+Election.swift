@@ -65,6 +65,7 @@ extension Raft {
         // Even the first survivor waits a little: the other voters must notice the leader's death themselves before
         // they grant a vote.
         let delay = slot * Int64(rank) + slot / 8 + jitter / 2
+        // Four short rounds follow, of one to two evidence windows each, before the normal timeouts apply again.
         fastAttempts = 4
         electionDeadline = min(electionDeadline, now + TimeSpan(nanoseconds: delay))
         answerDeferredPreVotes()

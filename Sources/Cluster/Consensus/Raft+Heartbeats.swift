@@ -57,7 +57,8 @@ extension Raft {
     // MARK: The follower's side
 
     /// How long this node waits for a message from its leader. After that, a voter starts an election, and any other
-    /// node says that there is no leader.
+    /// node says that there is no leader. A learner gets only one heartbeat in each round, so it waits for three rounds
+    /// and an election timeout.
     var leaderTimeout: TimeSpan {
         isVoter || isTermLost ? electionTimeout : learnerRound * 3 + electionTimeout
     }

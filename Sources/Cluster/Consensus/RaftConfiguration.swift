@@ -70,6 +70,7 @@ public struct RaftConfiguration: Hashable, Sendable {
 
     // MARK: Encoding: version u8 (1), then three counted lists of 16-byte ids.
 
+    /// The lists are the voters, the outgoing voters and the learners, in this order, each strictly ascending.
     public func encode(into writer: inout ByteWriter) {
         writer.u8(1)
         for list in [voters, outgoing, learners] {

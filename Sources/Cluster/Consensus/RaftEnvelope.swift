@@ -21,7 +21,9 @@
 //     13    inquiryResponse             nonce u64, leads u8, last index u64 (0 unless it leads),
 //                                       count varint, voters 16 each, ascending
 //
-// The indexes of entries are not sent, since they follow from `previous`.
+// The indexes of entries are not sent, since they follow from `previous`. The kind of an entry is the raw value of
+// ``LogEntry/Kind``, and a varint is LEB128. A message travels in a frame of a stream, or in a datagram
+// (`NodeCore/RaftDatagrams.swift`).
 import Model
 import Wire
 

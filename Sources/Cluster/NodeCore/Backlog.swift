@@ -1,6 +1,7 @@
-// The committed entries that a node has not applied yet. A long run of them, after a restart or while a follower catches
-// up, is applied in slices, so that the node goes on answering its peers. The core reads no clock, so a slice is measured
-// in units of estimated work, each about 2 µs.
+// The committed entries that a node has not applied yet. A long run of them, after a restart or while a follower
+// catches up, is applied in slices, so that the node goes on answering its peers. The core reads no clock, so a slice
+// is measured in units of estimated work, each about 2 µs. A slice holds about 128 commands for jobs and pods, or 8,000
+// for queues.
 import Consensus
 import Model
 import Protocol

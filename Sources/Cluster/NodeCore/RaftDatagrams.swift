@@ -27,7 +27,9 @@ struct RaftDatagrams: Sendable {
     static let headerBytes = 10
     /// How long a lost datagram is remembered. At a loss of 10 %, several get lost in this time.
     static let lossMemory = TimeSpan.seconds(2)
-    /// How long a new address is in doubt. While a clone runs, it and its original keep taking the address from each other.
+    /// How long a new address is in doubt. While a clone runs, it and its original keep taking the address from each
+    /// other. On a lossy link, a clone can still get entries or votes by datagram if it keeps the address for longer
+    /// without being refused, or if its address is the first that this node learns.
     static let moveMemory: TimeSpan = .seconds(10)
 
     /// The state of the datagrams between this node and one peer.
@@ -190,7 +192,8 @@ extension NodeCore {
         }
     }
 
-    /// Whether this node's leader is the process that has this id and address.
+    /// Whether this node's leader is the process that has this id and address. The address is the source of the
+    /// heartbeats, so this tells the leader from its copy only if the leader sends from the address that it advertises.
     public func follows(_ id: NodeID, at address: SocketAddress) -> Bool {
         raft?.leader == id && heartbeatSource?.address == address && heartbeatSource?.term == raft?.term
     }

@@ -469,6 +469,8 @@ extension VoterPlan {
             guard roster.isReachable(learner), inContact.contains(learner), !workers.contains(learner),
                 let match = raft.matchIndex(of: learner)
             else { return false }
+            // A learner keeps up if it is within 256 entries of the commit index, because under load it always lags a
+            // little.
             return match > 0 && match + 256 >= raft.commitIndex
         }
     }

@@ -1,6 +1,22 @@
 // Decides which members vote, one step at a time. The rules follow Consul's autopilot and ScyllaDB's group 0, but are
 // stricter. No voter is removed only because gossip reports it dead: the leader must have lost contact too. And no
 // voter is removed without a replacement, unless enough voters remain.
+//
+// The next step is the first of these that applies, provided that a majority of the remaining voters can be reached:
+//
+// 1. A node that was removed by command leaves, and a learner that has kept up takes a removed voter's place in the
+//    same step. A voter that has become a worker node is made a learner in the same way.
+// 2. A learner that has been dead, gone or unknown for the grace period is dropped.
+// 3. Every live member that is not in the configuration becomes a learner.
+// 4. A dead voter is replaced by a learner that has kept up, in one joint change, and at most one in each grace period.
+//    If another live node has its address and it does not answer, it was reset or has lost its disk, and is replaced at
+//    once. It is replaced even if that makes a zone more crowded.
+// 5. Learners that have kept up are promoted until the voters reach their target. If one promotion would make their
+//    number even, two learners are promoted together.
+// 6. Two dead voters leave together if nobody can replace them, and if at least `--expect` voters and the target number
+//    remain. Three live voters survive one more loss, while five voters of which two are dead survive none.
+// 7. A voter of a zone that holds a majority of the votes exchanges roles with a learner in another zone. This repeats,
+//    one voter at a time, as long as it helps.
 import Consensus
 import Membership
 import Model

@@ -8,6 +8,10 @@
 // not answer, its stream is closed and the newcomer takes its place. An ordinary restart does not wait for this: the
 // streams of a process end with it. A node never refuses the process that leads it, and refuses the other one instead.
 // Otherwise a leader whose followers had all met its copy first would keep leading by datagrams, and commit nothing.
+//
+// A copy can still win. If the leader meets it first, because the stream to the original has just broken, the copy
+// takes the original's place, and the original exits. The same happens if a copy wins an election before a leader has
+// met it.
 import EventLoop
 import Model
 import Protocol

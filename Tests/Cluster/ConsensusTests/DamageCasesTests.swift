@@ -6,7 +6,7 @@ import Testing
 @testable import Journal
 
 /// Damages the real journal of one node in a quiet cluster, or of a majority. The first six cases are the ways in which
-/// etcd's log was damaged (docs/internals/raft.md); the others are worse.
+/// etcd's log was damaged; the others are worse.
 @Suite struct DamageCasesTests {
     enum Case: String, CaseIterable, Sendable {
         case bitInTheMiddle, bitInTheLastRecord, zerosAtTheTail, badLength, cutShort, zeroedPage

@@ -6,7 +6,8 @@ import Queues
 ///
 /// The client may only have moved to another node, and repeat the reserve there. The stored reply then names jobs that
 /// other workers may have. So the leader releases the jobs in a session whose id follows from that reply. Any leader
-/// that finds this session knows that the reply is void, and reserves again in the same session, at most once.
+/// that finds this session knows that the reply is void, and reserves again in the same session, at most once. If the
+/// leader loses office before the release is committed, the jobs stay reserved until their time to run ends.
 public struct AbandonedReserve: Sendable {
     /// The releases have the sequences from 1, and the new reserve comes after all of them.
     public static let retrySequence: UInt64 = 1 << 32
