@@ -1,8 +1,8 @@
-// Damage to the journal of a stopped node, on its real files. The format is read from docs/internals/storage.md and not by the product's
-// code: a mistake there must not hide itself here.
+// Damage to the journal of a stopped node, on its real files. The format follows the tables in
+// Journal/JournalFormat.swift, and is not read by the product's code: a mistake there must not hide itself here.
 import Foundation
 
-/// The kinds of damage of docs/internals/fault-testing.md. etcd 3.4 survives none of them.
+/// The kinds of damage that the tests apply. etcd 3.4 survives none of them.
 public enum SegmentDamage: String, CaseIterable, Sendable {
     case bitInTheMiddle, bitInTheLastRecord, zerosAtTheTail, badLength, cutShort, zeroedPage
 }

@@ -1,6 +1,6 @@
 // The central file of the module: opens the journal, appends batches to its segments, and retires old segments. The
 // other files read it back (JournalLoader, SegmentScanner, LogReplay), define its bytes (JournalFormat, HardStateFile,
-// RecoveryRecord) and repair it (Journal+Salvage). `docs/internals/storage.md` describes the format and the rules of recovery.
+// RecoveryRecord) and repair it (Journal+Salvage). SegmentScanner and JournalLoader state the rules of recovery.
 import Consensus
 import Model
 import Wire

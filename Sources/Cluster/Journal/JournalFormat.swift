@@ -1,4 +1,4 @@
-// The bytes of a segment. `docs/internals/storage.md` has tables of them. All integers are little-endian.
+// The bytes of a segment. All integers are little-endian, and CRC is CRC32C.
 //
 // Three checksums protect each record:
 //
@@ -7,6 +7,45 @@
 // - The segment's serial is the seed of that checksum, so that old records in a reused file are not mistaken
 //   for new ones.
 // - A chained checksum connects each record with the previous one, so that a missing or misplaced record is noticed.
+//
+// A segment is a file `segment-SERIAL-FIRST.log`, with 16 hexadecimal digits for each number. Serials are consecutive,
+// and FIRST is the index after the base. Its header takes one sector:
+//
+//     offset  bytes
+//     0       8      magic, "COTJRNL1"
+//     8       4      version, 1
+//     12      4      CRC of bytes 0 to 11 and 16 to 511
+//     16      8      serial
+//     24      8      cluster: FNV-1a 64 of its name
+//     32      16     node id
+//     48      8      base index: the last entry of the log when the segment began
+//     56      8      base term
+//     64      4      chain value at the end of the previous segment
+//     68      4      size of the file; 0 if unknown
+//     72      440    zeros
+//
+// Records follow from offset 512 on, each a multiple of 8 bytes:
+//
+//     0       4      payload length
+//     4       1      type: 1 entry, 2 truncate, 3 reset, 4 mark
+//     5       1      kind of an entry: 0 no-op, 1 command, 2 configuration; 0 for other types
+//     6       2      zeros
+//     8       8      index
+//     16      8      term
+//     24      4      number of the batch, starting at 1 in each segment
+//     28      4      CRC of the payload
+//     32      4      chain: CRC of bytes 0 to 31, continuing the chain of the previous record
+//     36      4      CRC of bytes 0 to 35, seeded with the CRC of the serial
+//     40      n      payload, then zeros to a multiple of 8
+//
+// The chain of a segment's first record continues from the CRC of the serial, which in turn continues the chain value
+// in the header. A mark has this payload:
+//
+//     0       4      offset of the batch in the segment
+//     4       4      number of sectors in the batch whose data is all zero
+//     8       8      commit index (a lower bound)
+//     16      4      number of records in the batch, without the mark
+//     20      4      "MARK"
 import Consensus
 import Model
 import Wire

@@ -1,4 +1,15 @@
 // Reads all files of a journal without changing them. Opening, verifying and dumping a journal all start here.
+//
+// ``SegmentScanner`` judges the records of one segment. The files as a whole are damaged if
+//
+// - a segment's header is unreadable or has another serial;
+// - a serial is missing, up to the one in the hard state;
+// - a segment does not continue the base or the chain of the previous one;
+// - a slot of the hard state has no valid copy, or there is no hard state although there are segments or a snapshot;
+// - the log begins after the snapshot, so that entries between them are missing.
+//
+// A header of another node, cluster or format version is refused instead, because such files do not belong to this
+// node.
 import Consensus
 import Model
 import Wire

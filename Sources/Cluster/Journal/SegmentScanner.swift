@@ -1,5 +1,5 @@
 // Reads one segment and distinguishes three cases: the end of the log, a batch that a crash cut short (a *torn* batch),
-// and damage. `docs/internals/storage.md` has a table of all cases.
+// and damage.
 //
 // **Torn or damaged?** A batch is written only after the previous one was synced. So everything before a valid record
 // of a later batch was durable, and is damaged if it is unreadable. Only the last batch of the last segment can be
@@ -11,6 +11,20 @@
 // segment, which could pretend that the log ended long ago. Batch numbers only increase within a segment, and the mark
 // (the record that ends a batch) stores the offset at which its batch was written. Once the scan has found a batch at
 // its stored offset, it ignores any further records with the same or a lower batch number.
+//
+// These are all the cases:
+//
+//     only zeros from a mark to the end of the segment                      the end of the log
+//     an unreadable record
+//       before a valid record of a later batch                              damage
+//       in a segment that is not the last, or in a segment's first batch    damage
+//       in the last batch, whose mark is readable
+//         and more sectors are zero than the mark says                      torn
+//         and no more sectors are zero                                      damage
+//       in the last batch, whose mark is unreadable too
+//         and the record touches a sector of zeros                          torn
+//         and it touches none                                               damage
+//     records of the same or an earlier batch after a batch in its place    damage; these records are ignored
 import Consensus
 import Wire
 

@@ -36,6 +36,7 @@ public struct BootstrapPromise: Hashable, Sendable {
         self.voters = voters
     }
 
+    /// The content of the file `promise`: version u8 (1), initiator 16, attempt u64, count varint, voters 16 each.
     public var encoded: [UInt8] {
         var writer = ByteWriter()
         writer.u8(1)

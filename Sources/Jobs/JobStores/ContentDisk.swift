@@ -1,7 +1,7 @@
 // The job data on this node's disk, and the budget that bounds it. Each blob is a file `content/KEY/DIGEST`, where KEY
 // identifies the job. Jobs of one owner share a blob by hard links, so the blob is deleted with the last of those jobs.
-// `.pieces-DIGEST` lists the blob's pieces, the parts that later uploads can reuse. Confined to the content store's
-// event loop.
+// `.pieces-DIGEST` lists the blob's pieces, the parts that later uploads can reuse. That list is not synced, because it
+// is only a hint. Confined to the content store's event loop.
 import Content
 import EventLoop
 import Glibc

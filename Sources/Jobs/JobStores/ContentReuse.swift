@@ -1,5 +1,12 @@
 // Lets a job reuse data that other jobs of its owner have stored on any node. It can reuse a whole blob, or pieces
 // (byte ranges that are identified by their own digests). Confined to the content store's event loop.
+//
+// The client offers the digests of a blob and of its pieces, and its node asks all nodes:
+//
+// - If they have the blob, each holder verifies its copy and links it. No data moves.
+// - If they have some pieces, the client sends the rest, compressed. Its node fetches the pieces, builds the blob,
+//   compares the digest, and stores it.
+// - Otherwise the client sends the blob.
 import EventLoop
 import Model
 import Protocol

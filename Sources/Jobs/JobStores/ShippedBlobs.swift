@@ -1,6 +1,6 @@
 // Fetches the blobs of shipped files, which all nodes of a job want at the same time. A holder's link should carry them
-// about once. Where too few holders share them for that, a node that has fetched a blob serves it to others from memory.
-// Confined to the content store's event loop.
+// about once. Where too few holders share them for that, a node that has fetched a blob serves it to others from
+// memory. A reader whose source fails turns to a holder. Confined to the content store's event loop.
 import EventLoop
 import Model
 import Protocol

@@ -1,6 +1,9 @@
 // Sends the requests for a job's data. Large blobs travel between the client and their holders, so that no node's link
 // carries all of the job's data. Everything else goes to the client's own node, its *home*, which can carry out any
 // request. So does a request whose holder cannot be reached or fails. Confined to its event loop.
+//
+// The client asks its home for the ring of nodes (``ContentRoutes``), and opens two streams to each node, one for
+// writes and one for reads. A write that a holder refuses for lack of room is not repeated at home.
 import Client
 import EventLoop
 import Model

@@ -1,6 +1,7 @@
 // A window is a group of results that are next in a reader's order, with their downloads. Results are stored in
 // batches, in the order in which they finished, so a window's results may be spread over many batches. The window
-// requests only its own shards from each batch, and sends all requests at once. No result is downloaded twice.
+// requests only its own shards from each batch, and sends all requests at once. The holder verifies the whole blob and
+// cuts those shards out, so no result is downloaded twice.
 import EventLoop
 import Model
 import ScatterCore

@@ -1,5 +1,6 @@
-// The archive of a job's shipped files, as the stretches that ``ArchiveCutter`` makes of it. The blobs of each stretch are
-// remembered, so a later job reads only the stretches in which a file has changed.
+// The archive of a job's shipped files, as the stretches that ``ArchiveCutter`` makes of it. The blobs of each stretch
+// are remembered, so a later job reads only the stretches in which a file has changed. It has all unchanged blobs
+// linked in one request. Nodes do not read those, so a damaged copy shows only when a leaf needs it.
 import Client
 import JobFiles
 import Model

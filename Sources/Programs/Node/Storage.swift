@@ -182,6 +182,7 @@ final class Storage {
         // Limits the batch; the rest goes with the next sync.
         var count = 0
         var bytes = 0
+        // The format would allow 512 MiB, but no request is acknowledged before the whole batch is synced.
         while count < waiting.count, count == 0 || bytes < 4 << 20 {
             bytes += waiting[count].entries.reduce(0) { $0 + $1.cost }
             count += 1

@@ -161,7 +161,7 @@ public final class DataDirectory: DataPaths {
         }
     }
 
-    /// Magic "CTID", version 1, id, start counter, CRC32C of everything before it.
+    /// Magic "CTID", version 1, id 16, start counter u64, CRC32C of everything before it. 33 bytes.
     static func encodeIdentity(_ id: NodeID, _ starts: UInt64) -> [UInt8] {
         var writer = ByteWriter(capacity: 33)
         writer.raw("CTID".utf8)
