@@ -33,8 +33,9 @@ extension Membership {
         }
     }
 
-    /// A node that was cut off returns with the view that everybody else is dead. Its word only makes a member suspect, so
-    /// that the member can refute before its pods are moved.
+    /// A node that was cut off returns with the view that everybody else is dead. Its word only makes a member suspect,
+    /// so that the member can refute before its pods are moved. This applies to a death by silence, if the sender is
+    /// dead in this view or has returned within `suspicionCeiling`.
     private func doubtsDeath(of short: UInt64, incarnation: UInt64, toldBy sender: UInt64, now: MonotonicTime) -> Bool {
         guard sender != short, let subject = peer(short)?.member, subject.state.isPresent,
             subject.incarnation == incarnation, let teller = peer(sender)
@@ -299,6 +300,7 @@ extension Membership {
         if tombstones.updateValue(peer.member.incarnation, forKey: peer.short) == nil {
             tombstoneOrder.append(peer.short)
         }
+        // Only the last 4,096 forgotten members keep their incarnations, so that memory stays bounded.
         while tombstoneOrder.count > 4_096 { tombstones[tombstoneOrder.removeFirst()] = nil }
         dead.setMember(peer.short, false)
         broadcasts.remove(subject: peer.short)

@@ -6,6 +6,11 @@
 //   proof is checked twice within `evidenceDelay` and then suffices without the long timeout.
 //
 // A frozen or unreachable member never refuses a datagram, so it always gets the full timeout.
+//
+// The first evidence starts the clock of a proof. Direct pings check it after a quarter of `evidenceDelay`, and again
+// after a further third. The first check also goes through other members. Another process that answers at the member's
+// address weighs as much as a refused datagram. A proof that does not suffice in the end is dropped, and normal probing
+// continues.
 import Model
 
 /// The timer and the accusers of a suspect member.

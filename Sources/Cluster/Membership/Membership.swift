@@ -123,7 +123,9 @@ public struct Membership: Sendable {
     public internal(set) var digest: UInt64 = 0
     /// Number of present members, those that are alive or suspect. Includes this node while it is active.
     public internal(set) var presentCount = 0
-    /// Lifeguard's local health score. 0 is healthy; probe intervals and timeouts are multiplied by score + 1.
+    /// Lifeguard's local health score. 0 is healthy; probe intervals and timeouts are multiplied by score + 1. The
+    /// score rises when this node's probes fail, when it is accused, and when it notices that it was stopped. It falls
+    /// when a probe is answered.
     public internal(set) var healthScore = 0
     public internal(set) var counters = Counters()
 

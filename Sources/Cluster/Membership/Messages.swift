@@ -4,7 +4,36 @@
 //     health u8 | kind u8 | body of that kind | records until the end: type u8, length varint, body
 //
 // Newer versions may append fields to a record's body; older readers skip them. Older readers also skip whole records
-// of an unknown type if bit 7 of the type is set. `docs/internals/gossip.md` lists all kinds and types.
+// of an unknown type if bit 7 of the type is set.
+//
+// Integers are little-endian, a varint is LEB128, and strings and bytes begin with their length as a varint. `from`,
+// `to`, targets, subjects and accusers are the first 64 bits of node ids.
+//
+//     kind  datagram      body
+//     1     ping          sequence varint
+//     2     ack           sequence varint
+//     3     indirectPing  sequence varint, target u64, address
+//     4     relayedAck    sequence varint, target u64
+//     5     nack          sequence varint, target u64
+//     6     refusal       sequence varint, target u64
+//     7     otherProcess  sequence varint, asked u64
+//     8     gossip        empty
+//     9     summary       count varint, then for each member: subject u64, incarnation varint, state u8
+//     10    delta         empty
+//
+//     type  record         body
+//     1     alive          id 16, incarnation varint, name string, address,
+//                          tags (count varint, then key string and value string), meta bytes, version string
+//     2, 3  suspect, dead  subject u64, incarnation varint, accuser u64, evidence u8
+//     4     left           subject u64, incarnation varint
+//     5     want           subject u64
+//
+// An address is 4 u8, host u32, port u16; or 6 u8, high u64, low u64, port u16. A push-pull carries a whole view over a
+// stream:
+//
+//     version u8 | cluster u32 | kind u8 (1 request, 2 answer) | from u64 | to u64 | count varint | records
+//
+// `testdata/membership-v1.txt` has test vectors for all these formats.
 import Model
 import Wire
 

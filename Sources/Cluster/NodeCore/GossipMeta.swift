@@ -1,4 +1,15 @@
 // The facts that a node gossips about itself, beside its address and its tags.
+//
+// They have this layout:
+//
+//     version u8 (1) | state u8 | expect u8 | HTTP port u16 | queue port u16 | cordoned u8 | lineage u64 |
+//     architecture string | queue memory varint | connection run varint | feature level varint | keeps pods u8 |
+//     thousandths of a core varint | bytes of memory varint | ailment u8 | lacks nftables u8 | GPUs varint |
+//     their vendor u8 | role u8 | flags of unenforced limits and isolation u8 | unused node id 16 |
+//     troubled flows u8 | slow disk u8 | clock error i64 | count u8 | findings: short id u64, kind u8
+//
+// A node without findings, a slow disk or a clock error leaves out the unused id, and everything after the byte for
+// troubled flows.
 import Model
 import Protocol
 import Wire

@@ -99,7 +99,8 @@ package struct NodeVerdict: Equatable, Sendable {
         }
     }
 
-    /// Blames nodes until every bad link has a blamed end, beginning with those that are lost anyway.
+    /// Blames nodes until every bad link has a blamed end, beginning with those that are lost anyway. After those comes
+    /// the end with more bad links, then one with an ailment, then the earlier choice.
     private mutating func blameEnds(_ reports: [Report], leader: NodeID?) {
         var open: [Link] = badLinks
         while !open.isEmpty {
