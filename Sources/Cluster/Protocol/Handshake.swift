@@ -86,6 +86,9 @@ public struct Hello: Hashable, Sendable {
             hint: "install the release that the nodes run")
     }
 
+    /// The payload of the hello: minimum and maximum protocol version u8, role u8 (1 node, 2 client), and the feature
+    /// level as a varint. Between role and level, a node sends its id, its start counter u64, the name of its cluster,
+    /// and the run, name and address of its process.
     public var encoded: [UInt8] {
         var writer = ByteWriter()
         writer.u8(minimum)

@@ -1,4 +1,13 @@
 // The secret that all nodes and operators of a cluster share. Every other key is derived from it.
+//
+// The key is stored as 64 hexadecimal digits. These values are derived from it with HKDF-SHA256 (RFC 5869) and the salt
+// `coterie cluster key v1`. Each has its own info, so that none reveals another:
+//
+//     value                              info
+//     the pre-shared key of TLS          tls psk
+//     the secret for datagrams           datagram secret
+//     the first key for credentials      credential issuing key
+//     the key's public name              name
 import COpenSSL
 import Model
 

@@ -27,6 +27,7 @@ struct IssuingKey: Sendable {
         name = hexadecimal(try KeyDerivation.expand(bytes, info: Array("name".utf8), count: 4))
     }
 
+    /// The pre-shared key of a credential, derived with HKDF and the info `credential ID`.
     func key(of id: CredentialID) throws(SecurityError) -> [UInt8] {
         try KeyDerivation.expand(bytes, info: Array("credential \(id)".utf8), count: 32)
     }

@@ -4,9 +4,9 @@
 //     └──────────────────── authenticated, 26 bytes ───────────────┘
 //
 // A *run* is one process of a node, identified by a random number. Each run of a sender has its own key, derived with
-// HKDF-SHA256 from the cluster key, the sender's id and that number. The nonce is the datagram's counter, which begins
-// at 0. So no nonce repeats under one key, not even when a data directory is restored from a backup, or when a copy of
-// it runs elsewhere. Encryption adds 42 bytes.
+// HKDF-SHA256 from the cluster key, the sender's id and that number (the info is `coterie datagram v2`, sender, run).
+// The nonce is the datagram's counter, which begins at 0. So no nonce repeats under one key, not even when a data
+// directory is restored from a backup, or when a copy of it runs elsewhere. Encryption adds 42 bytes.
 //
 // `DatagramChannel` says how a receiver recognises datagrams that were recorded before it started.
 import COpenSSL
