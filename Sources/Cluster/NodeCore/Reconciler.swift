@@ -272,7 +272,8 @@ struct Reconciler: Sendable {
     private func newPods(of commands: [StateCommand], at position: Int, _ view: View) -> [PodRecord] {
         let first: Int? = commands.firstIndex { if case .scheduling(.createPods) = $0 { true } else { false } }
         guard let first else { return [] }
-        // ``ReplicatedState`` numbers the commands in this way.
+        // ``ReplicatedState`` numbers the commands in this way. The uids are thus a forecast. After a wrong one, the
+        // pods are bound in the next entry.
         let number: UInt64 = (view.raft.lastIndex + 1) << 12 | UInt64(min(position + first, 4_095))
         let scheduling: [SchedulingCommand] = commands.compactMap {
             if case .scheduling(let command) = $0 { command } else { nil }

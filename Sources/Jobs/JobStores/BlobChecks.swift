@@ -1,5 +1,8 @@
 // Names new blobs and checks forwarded ones. The node that gets a blob from a client computes its digest, and takes
 // nobody's word for it. The nodes to which it forwards the blob trust that digest, and only look for damage.
+//
+// New input is hashed only twice. The client hashes its pieces, and the whole blob only if the cluster knows one of
+// them. The node that receives the blob computes its name, and the other holders check that node's CRC32C.
 import EventLoop
 import Model
 import Protocol

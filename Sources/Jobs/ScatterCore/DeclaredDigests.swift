@@ -1,11 +1,17 @@
 // Two lists that the Python client ships with a job that uses the result cache. Each line has a digest, a space and a
 // text.
 //
-// `.coterie/digests` names later files of the same archive, below `.coterie/`, that count by the listed digest instead of
-// their content. That keeps comments and line numbers out of the cache key. The list itself is hashed like any file, so
-// a node that does not know it only reuses less.
+// `.coterie/digests` names later files of the same archive, below `.coterie/`, that count by the listed digest instead
+// of their content. That keeps comments and line numbers out of the cache key: modules count by their syntax trees, and
+// the line numbers of pickled code not at all. Workers still get those files whole, so tracebacks are right. The list
+// itself is hashed like any file, so a node that does not know it only reuses less.
 //
 // `.coterie/parts` names what the job's pickles consist of, such as "the function score". It only explains a miss.
+//
+// The names of files always count. So the large values and definitions of a map's items share one file, whose content
+// does not count, and each shard has the digests of those that it uses. Beyond 64 MiB, a value travels in the first
+// shard that uses it, and joins that file at its second use (`_placed_for_cache` in the Python client). A retry with
+// another function replaces the job's files, which drops its keys, and puts a random mark into the first list.
 import Wire
 
 package struct DeclaredDigests: Sendable {

@@ -4,6 +4,8 @@
 //     suspected ──the same work succeeds elsewhere──▶ left out
 //         ├──────the same shard fails elsewhere─────▶ used again
 //         └──────no other node is left to try───────▶ the shard or the job fails, as it would have at once
+//
+// A shard that moves to another node for this reason uses no retry.
 import Model
 import ScatterJobs
 

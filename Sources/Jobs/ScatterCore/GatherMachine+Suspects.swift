@@ -1,6 +1,9 @@
 // Keeps shards from a node that ``FailingNodes`` has evidence against. The node is *suspect* while it has enough strikes
 // and another node does better. It keeps its running shards and gets no new ones, apart from one *probe* after each
 // pause. Every failure still uses a retry. If the job fails everywhere, no node does better, and none is suspect.
+//
+// A suspect is not reported while it is probed, so that it gets a leaf again. The evidence stays in the root's memory,
+// and its successor collects it anew.
 import Model
 import ScatterJobs
 

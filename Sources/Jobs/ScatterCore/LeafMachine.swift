@@ -320,7 +320,9 @@ public struct LeafMachine {
     }
 
     /// Stops the program if it has a shard, and then exits. The stopped attempts are never reported, so the root treats
-    /// them as lost with the leaf.
+    /// them as lost with the leaf. The leaf returns its waiting shards, and keeps its slot and its connection until its
+    /// program is gone. It dials no new root meanwhile, so the next root of a job with `here` waits for its pod to end.
+    /// An expired lease still kills at once.
     public mutating func stop(code: Int32) {
         guard !isEnding else { return }
         guard !launched.isEmpty else { return exit(code: code) }

@@ -4,6 +4,11 @@
 //
 // An attempt that kills its node at once may take the root with it before any note. So some attempts are *watched*: their
 // leaves run them only once their starts are committed.
+//
+// The root sends its notes at most once a second for all shards, and notes an attempt again when it ends without a
+// result. The next root counts a running attempt as lost until a leaf reports it, so a root that is told to stop marks
+// its running attempts as excused. It watches the attempts of shards with a crowd limit, and its first 64 shards if it
+// follows two other roots in one run.
 import Model
 import ScatterJobs
 

@@ -1,5 +1,6 @@
 // A leaf pod of a standing service (a scatter-gather service whose shards keep running and answer requests). It runs a
-// range of the service's shards, passes each request from a root to them, and returns their answers in batches.
+// range of the service's shards, passes each request from a root to them, and returns their answers in batches. A
+// request thus costs one frame to and from each leaf pod, and one pipe write and read for each shard.
 import Client
 import EventLoop
 import Model

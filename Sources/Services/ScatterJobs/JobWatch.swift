@@ -1,5 +1,8 @@
 // Checks each running job from outside its own processes: it has a live attempt or a stated reason to wait, and its
 // deadline holds. Every node keeps a watch, so that each can state the reason and a new leader goes on counting.
+//
+// The watch ends no job for lack of progress, because a slow transfer looks the same. The leader's watch ends a job
+// only if its deadline has passed without a root.
 import Model
 import Scheduling
 

@@ -6,6 +6,11 @@
 // even if the node is down. The root does not give the leaf's shards to another leaf while that pod exists. If no other
 // node could run a leaf's shards, its lease never expires, and its pod stays. A process that SIGKILL does not end
 // outlasts any lease, so the root and the leader wait for the pod of such a leaf too.
+//
+// The leader and the root wait a little longer than the lease before they move a shard. A leaf checks that its root is
+// the job's newest on each connection and when it gets its lease, because a new root knows nothing of the shards that a
+// deposed one assigns later. A stuck leaf cannot kill its command, so its node kills the leaf, also without a leader
+// (`SilenceRules.leased`).
 import Model
 import Scheduling
 import Wire

@@ -94,7 +94,9 @@ public struct ScatterJob: TaggedRecord, Sendable {
     public var history: AttemptHistory = .absent
     public internal(set) var checkpoints: JobCheckpoints = .absent
     public internal(set) var steering: JobSteering = .absent
-    /// Only in the command that creates the job: the keys of older jobs that have its variables in plain text.
+    /// Only in the command that creates the job: the keys of older jobs that have its variables in plain text. The
+    /// command seals their variables too, because recipes hold the sealed values, which are equal if the plain ones
+    /// are.
     public var plainPeers: [UInt64] = []
 
     // The shard sets and the output size, which are derived from `results`.

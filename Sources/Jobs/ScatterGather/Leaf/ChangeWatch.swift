@@ -31,6 +31,7 @@ final class ChangeWatch {
         guard queue >= 0 else { return }
         var seen: Set<Int32> = []
         readInotifyEvents(queue) { event, name in
+            // After an overflow, events are missing, so all entries are compared once.
             if event.mask & UInt32(IN_Q_OVERFLOW) != 0 { forgetDirectories() }
             guard !name.isEmpty || seen.insert(event.wd).inserted else { return dropIfEnded(event) }
             let entry = RawPath(c: name.map { CChar(truncatingIfNeeded: $0) } + [0])

@@ -1,5 +1,8 @@
 // Moves the input and the result of a large shard between its leaf and the content store, bypassing the root. A
-// transfer is tried only once. If it fails, the data goes through the root instead.
+// transfer is tried only once. If it fails, the data goes through the root instead, which waits for nodes or room.
+//
+// An input is large from 128 KiB, and a result if it is over 1 MiB. In a cluster on several machines, a result from 128
+// KiB is large too, but only in the first 16,384 shards, because each adds a batch to the job's record.
 import EventLoop
 import Model
 import Protocol

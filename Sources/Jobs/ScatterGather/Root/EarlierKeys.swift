@@ -1,5 +1,6 @@
 // Gets cache keys from an earlier job with the same stored input, so that the root of a rerun does not have to read
-// that input. The root's node compares the jobs. Whatever the node cannot supply, the root hashes itself.
+// that input. The root's node compares the jobs. Whatever the node cannot supply, the root hashes itself, and with
+// `--refresh` it hashes everything. The labels of the shards come from the earlier job's results.
 import EventLoop
 import Model
 import Protocol

@@ -1,5 +1,6 @@
 // Decides when a container worker ends a command, and which. At the container's memory limit, Kubernetes has the kernel
-// kill all its processes, so one growing shard would cost every other shard and the roots.
+// kill all its processes, so one growing shard would cost every other shard and the roots. The node samples the cgroup
+// from a thread of its own, and tells the leaf (`MemoryShortage`) before it kills a command.
 import Model
 import PatternKit
 

@@ -1,5 +1,17 @@
 // The checkpoints of a job's unfinished shards in its replicated record, and the rules by which they are replaced, kept and
 // dropped.
+//
+// These rules keep the versions of a shard in one line:
+//
+// - Every report announces a version (run, attempt, serial), and shuts out all lower ones. An attempt reports before it
+//   restores, before each upload, and to commit. After a success within 250 ms, a leaf skips the first report for a
+//   shard that the record does not know. That attempt reports once it has run that long or is stopped.
+// - A root that prefers an earlier attempt gives it a higher id. The attempt can then store again only if no other has
+//   since it began, so each version continues the stored one.
+// - A node removes a marked blob that the record does not name as soon as its version is shut out.
+// - The record and the leaf each judge from the fingerprints of a version and of those before it whether it is
+//   progress. The leaf tells its root, and again in the report of a time limit, which may reach another root. The bound
+//   on progress is the attempt's number, which roots inherit anyway.
 import Model
 import Scheduling
 import Wire

@@ -3,6 +3,10 @@
 //
 // The driver asks for a ``ContentPlan`` several times a second, and removes its files. Then it may begin a *round*, which
 // makes room. A round waits for other nodes, so further plans are made meanwhile.
+//
+// A node under pressure asks the others for their room, and follows ``EvictionPlan``. No result goes before each of
+// them has answered, or has been silent for the grace period. A write that no node can take is announced to the full
+// nodes, and only then may results go. If none can, ``RoomPlan`` decides.
 import Model
 
 public struct StoreMachine: Sendable {

@@ -1,4 +1,5 @@
-// Finds the versions of a checkpoint file that count: those that were renamed into place, and not written to since.
+// Finds the versions of a checkpoint file that count: those that were renamed into place, and not written to since. It
+// goes by the kernel's events, because a file's times cannot always tell a rename from a write.
 import EventLoop
 import Glibc
 import JobFiles
