@@ -1,4 +1,8 @@
-"""Installs Coterie in each supported way on a fresh Debian, and runs the acceptance checks there (scripts/fresh package)."""
+"""Installs Coterie in each supported way on a fresh Debian, and runs the acceptance checks there (scripts/fresh package).
+
+They cover all six patterns in busybox and Debian images, the license notices, and the quick start's first `coterie scatter` line, whose
+output must equal plain grep's.
+"""
 
 import contextlib
 import functools

@@ -5,6 +5,9 @@ addresses (10.20.0.0/24, those of cluster-configs/hosts) and runs beside others.
 its directory before it is made, so that `down` finds it however the run ended; processes are remembered by pid and start
 time, so that a pid that was used again is nobody's.
 
+A cut drops packets where they arrive, so the sender gets no error, as with an unplugged cable. The agents' Unix sockets stay
+reachable. Packets cannot be delayed or reordered.
+
 The agents of this command line outlive it. Other scripts use cluster.py, which takes only the network from here.
 """
 

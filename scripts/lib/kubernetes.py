@@ -1,4 +1,8 @@
-"""scripts/check kubernetes: Coterie as a StatefulSet, its jobs, and the six patterns from `coterie expand --for kubernetes`, under Pod Security `restricted`."""
+"""scripts/check kubernetes: Coterie as a StatefulSet, its jobs, and the six patterns from `coterie expand --for kubernetes`, under Pod Security `restricted`.
+
+Three real nodes are drained, cut off or lose power; unsynced writes survive that. The output of small pods is compared between Kubernetes
+and Coterie. `--only converted` checks just the results of the converted ScatterGather. Needs root and micromamba.
+"""
 
 import argparse
 import json
@@ -349,7 +353,7 @@ def load_coterie(cluster, image):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="scripts/check kubernetes")
+    parser = argparse.ArgumentParser(prog="scripts/check kubernetes", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     trials = ["alone", "patterns", "converted", "converted_use", "fields", "standing", "credentials", "operations", "replacement", "election",
               "containers", "power", "link", "shop", "jobs"]
     parser.add_argument("--only", nargs="+", choices=trials, default=trials)

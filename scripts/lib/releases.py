@@ -1,6 +1,15 @@
 """The previous release: its commit, and its sources and programs for the checks and benchmarks that compare with it.
 
     python3 scripts/lib/releases.py    builds the previous release, and prints the directory of its programs
+
+After a release (docs/internals/development.md, "Pinning a release", names the scripts that record it):
+
+1. Record its stored state and journals, and add its commit to `StoredStateTests`.
+2. Name it here and in `SurfaceTests`. Record its interface and corpus, and delete those of the release before, with the entries of
+   accepted.toml. Add the newly documented declarations to ReleasedClientAPI.swift.
+3. Raise `FeatureLevel.oldest` to its level. `FeatureLevelTests` then names every gate that can go: delete each with its old branch and
+   its tests. Raise `oldestRelease` beside it, and `OLDEST` in the Python client.
+4. Move the steps from the release before out of docs/operations/upgrade.md, into the changelog.
 """
 
 import os

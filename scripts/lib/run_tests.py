@@ -2,6 +2,7 @@
 
 The integration tests mostly wait for the processes that they start, so one after another they would leave the machine idle. With root, each
 group has a network namespace with nothing but a loopback interface: no group takes a port of another, and no test reaches other hosts.
+Two groups run for each CPU. Without root, only the unit tests run side by side. The tests in Python run while the Swift tests compile.
 """
 
 import argparse

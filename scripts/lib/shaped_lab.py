@@ -1,5 +1,7 @@
 """Hosts and a client on one bridge, each behind a link of the same limited rate. Needs root.
 
+It counts each link's bytes, and can hide a host from the client alone:
+
     with ShapedLab(programs, 4, megabits=50) as lab:
         with lab.counting() as moved, lab.hidden_from_client("h2"):
             lab.shell("coterie scatter --input big --leaf cat >copy")

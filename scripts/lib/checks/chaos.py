@@ -2,6 +2,8 @@
 
 The judge trusts nobody but the clients. Each client writes down what it asked and what it was answered; at the end the queue is
 emptied, and the records of all clients are held against each other. Nothing comes from a node's log, disk or statistics.
+
+It needs `scripts/install-packages chaos`: strace slows the syncs, and libfaketime steps the clocks. A partition lasts 50 ms to 5 s.
 """
 
 import contextlib

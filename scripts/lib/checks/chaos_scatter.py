@@ -2,6 +2,7 @@
 
 Each attempt of a shard reports its start to this script and prints a random value. No shard may start after a client knew
 that it was done. Each result must have every shard once, equal the attached output, and be the same through every node.
+Most faults aim at the node of a root. Killing all hosts does not drop the page cache, so it cannot reveal a missing sync.
 Exit codes: 0 all guarantees held, 1 one was violated or the cluster did not recover, 2 wrong usage.
 """
 

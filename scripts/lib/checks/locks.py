@@ -1,7 +1,7 @@
 """Checks with real processes that a lock never has two holders.
 
-Three hosts (network namespaces) each run `coterie elect`. Each trial injects one fault and then heals it. The kernel is
-the judge: every command ignores SIGTERM and holds a file lock until its last process is dead.
+Three hosts (network namespaces) each run `coterie elect`. Each trial revokes the lock, freezes an agent or cuts off a host,
+and then heals that. The kernel is the judge: every command ignores SIGTERM and holds a file lock until its last process is dead.
 """
 
 import collections

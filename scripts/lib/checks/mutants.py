@@ -1,5 +1,7 @@
 """Plants the known bugs of testdata/mutants, and sees whether the simulator finds each.
 
+Each file names a bug, perhaps its theme, and a text to replace. That must occur once in its file, inside a function or computed property.
+
 Exits with 1 if a mutant survives its seeds, or if the unchanged program fails the same seeds.
 """
 

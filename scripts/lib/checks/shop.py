@@ -1,5 +1,6 @@
 """Runs Examples/shop, which uses all six patterns, on three hosts. Needs root, and a network for the first run.
 
+Its customers never retry, so every failed request shows. No order, queue job, log record or accounting row may be lost or wrong.
 Each part gets a new cluster, and prints its figures as lines of JSON.
 """
 

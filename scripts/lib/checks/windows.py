@@ -1,6 +1,7 @@
 """Runs everyday programs with conda-forge's Python for Windows under wine, against a cluster at an ssh:// address.
 
-Needs root, micromamba and a network. The programs are in Tests/Windows. The ssh client is that of Linux, behind a stand-in for ssh.exe.
+Needs root, micromamba and a network. It takes about a minute. The programs are in Tests/Windows, and cover pools, packages, variables,
+paths, scripts and returned files. The ssh client is that of Linux, behind a stand-in for ssh.exe.
 """
 
 import contextlib

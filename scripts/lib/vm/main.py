@@ -1,4 +1,13 @@
-"""Installs the package on Debian hosts with systemd, and checks what only real hosts can show. Needs root."""
+"""Installs the package on Debian hosts with systemd, and checks what only real hosts can show. Needs root.
+
+It uses the hosts over SSH, as an administrator would. Those that need a kernel of their own are emulated by QEMU; the others are
+systemd-nspawn containers. Their LAN has a DHCP server and no outside route. The root file systems are built once, into
+/var/cache/coterie-vm. Emulation is slow: a case takes minutes, so run the check on an idle machine.
+
+A power cut kills QEMU, which loses what the guest has not written. It does not model a disk that lies about its cache.
+The `docker` case builds the base image from Debian's packages, and replaces the Dockerfile's `RUN scripts/package` by a copy of the
+package under test.
+"""
 
 import argparse
 import os
