@@ -20,7 +20,8 @@ package struct ScatterCommand: ParsableCommand {
         commandName: "scatter",
         abstract: "Cut input into shards, run a command on each across the cluster, merge the results.",
         discussion: """
-            Leaf and merge are lines for /bin/sh -c: a shard on standard input, its result on standard output. A leaf's exit code 0 is done, 75 is tried again \
+            Leaf and merge are lines for bash, which a failure anywhere in them fails: a shard on standard input, its result on standard output. \
+            A leaf's exit code 0 is done, 75 is tried again \
             elsewhere, 64-74, 76-78, 126 and 127 are final. Results come in shard order, or through --merge. Progress goes to stderr \
             on a terminal. Once its input is stored, the job outlives this command; Ctrl-C and SIGTERM cancel it.
 
