@@ -1,6 +1,6 @@
 """Installs Coterie in each supported way on a fresh Debian, and runs the acceptance checks there (scripts/fresh package).
 
-They cover all six patterns in busybox and Debian images, the license notices, and the quick start's first `coterie scatter` line, whose
+They cover all six patterns in busybox and Debian images, the license notices, and the quick start's job with `grep`, whose
 output must equal plain grep's.
 """
 
