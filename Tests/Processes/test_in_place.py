@@ -11,7 +11,7 @@ import sys
 import time
 
 import pytest
-from cluster import REPOSITORY, TIMEOUT, isolate_mounts, until
+from cluster import REPOSITORY, TIMEOUT, isolate_mounts, until, workspace
 
 CLIENTS = ("command", "python")
 NAMES = ("plain", "a b/with space", "a b/deep/it's \"q\"", "-dash", "new\nline", "$x;&", "é", "e\u0301", "other/plain")
@@ -270,6 +270,83 @@ def test_the_same_command_continues(folder, ending):
     assert "was interrupted" in folder.scatter(*words, "--dry-run").stderr
     assert "which was interrupted" in folder.scatter(*words[:2], "--parallel=2", "--retries=1").stderr
     assert folder.texts == {name + suffix: "xx" for name in "abc" for suffix in ("", ".copy")}
+
+
+def interrupt(folder, words, until_there):
+    process = folder.client.start("../interrupted", "scatter", "--in-place", "--files", words[0], "--leaf", *words[1:], "--parallel=1")
+    until("a file is delivered", (folder.top / until_there).exists)
+    process.send_signal(signal.SIGINT)
+    process.wait(TIMEOUT)
+
+
+@pytest.fixture
+def gate():
+    """A folder of the host. A leaf of `gated` waits as long as it has a file with the name of the leaf's input."""
+    with workspace("/srv") as path:
+        yield path
+
+
+def gated(gate, leaf):
+    return f'while [ -e "{gate}/$1" ]; do sleep 0.05; done; {leaf}'
+
+
+@pytest.mark.parametrize("cache", [(), ("--cache",)], ids=["plain", "cached"])
+@pytest.mark.parametrize("edited", ["nothing", "a", "tool"])
+def test_a_continued_command_keeps_no_outdated_result(folder, gate, edited, cache):
+    """It is interrupted twice. A result is shipped with the folder, and would be extended if its shard were given it."""
+    folder.begin(dict.fromkeys("abc", "x") | {"tool": "1"})
+    leaf = gated(gate, 'cat tool "$1" >> "$1.out"; date +%N > "$1.time"')
+    words = ("?", leaf, "--workdir=.", *cache)
+    for done, waiting in ("ab", "bc"):
+        (gate / waiting).touch()
+        interrupt(folder, words, done + ".time")
+        (gate / waiting).unlink()
+    before = folder.texts
+    if edited != "nothing":
+        (folder.top / edited).write_text("new")
+    folder.scatter(*words)
+    after = folder.texts
+    assert [after[name + ".out"] for name in "abc"] == [after["tool"] + after[name] for name in "abc"]
+    repeated = "".join(name for name in "ab" if after[name + ".time"] != before[name + ".time"])
+    assert (repeated, folder.kept) == ({"nothing": "", "a": "ab" if cache else "a", "tool": "ab"}[edited], {})
+
+
+def test_a_continued_command_notices_a_changed_tool_of_the_host(folder, gate):
+    folder.begin({name: name for name in "ab"})
+    leaf = gated(gate, f'cat {gate}/tool "$1" | tee "$1.out"')
+    (gate / "tool").write_text("1")
+    (gate / "b").touch()
+    interrupt(folder, ("?", leaf, "--cache"), "a.out")
+    (gate / "tool").write_text("22")
+    (gate / "b").unlink()
+    assert folder.scatter("?", leaf, "--cache").stdout == "22a22b"
+    assert folder.texts == {"a": "a", "b": "b", "a.out": "22a", "b.out": "22b"}
+
+
+def test_a_continued_command_names_an_edit_that_comes_too_late(folder, gate):
+    folder.begin({"a": "x", "b": "x", "tool": "1"})
+    leaf = gated(gate, 'cat tool >> "$1"; touch "$1.done"')
+    (gate / "b").touch()
+    interrupt(folder, ("?", leaf, "--file=tool", "--cache"), "a.done")
+    (folder.top / "tool").write_text("22")
+    (gate / "b").unlink()
+    assert 'tool" has changed since' in folder.scatter("?", leaf, "--file=tool", "--cache").stderr
+    assert (folder.texts["a"], folder.texts["b"]) == ("x1", "x22")
+
+
+def test_a_continued_merge_does_not_pass_for_one_of_edited_inputs(folder, gate):
+    folder.begin({"a": "x", "b": "x"})
+    leaf = gated(gate, 'cp "$1" "$1.out"')
+    (gate / "b").touch()
+    process = folder.client.start("../killed", "scatter", "--in-place", "--files", "?", "--leaf", leaf, "--merge=cat", "--parallel=1")
+    until("a file is delivered", (folder.top / "a.out").exists)
+    process.kill()
+    process.wait(TIMEOUT)
+    (folder.top / "a").write_text("new")
+    (gate / "b").unlink()
+    assert 'a" has changed since' in folder.scatter("?", leaf, "--merge=cat", code=1).stderr
+    folder.scatter("?", leaf, "--merge=cat")
+    assert folder.texts["a.out"] == "new"
 
 
 @pytest.mark.parametrize(("step", "expected"), [("echo $n >>out", {"a": "x", "out": "1\n2\n"}), ("echo $n >>a", {"a": "x1\n2\n"}),

@@ -24,6 +24,10 @@ package enum LocalShard: Sendable {
         }
     }
 
+    package func without(_ isLeftOut: (TreeFile) -> Bool) -> LocalShard {
+        if case .bundle(let bundle, let files) = self { .bundle(bundle, files.filter { !isLeftOut($0) }) } else { self }
+    }
+
     /// Lists the contents of the folders among the files.
     /// - Parameter warn: is told what is left out of a folder.
     package static func list(_ files: [ShardFile], isStrict: Bool, warn: (String) -> Void) throws(CoterieError)

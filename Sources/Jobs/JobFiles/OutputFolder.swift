@@ -71,7 +71,7 @@ package final class OutputFolder: @unchecked Sendable {
         do throws(CoterieError) {
             for (shard, bytes) in archives {
                 guard !bytes.isEmpty else {
-                    try inPlace?.record?.begin(shard)
+                    try inPlace?.record?.begin(shard, isRepeatable: true)
                     continue
                 }
                 let installation = try Installation(in: staging, shard: shard)

@@ -104,6 +104,16 @@ package struct UploadedFiles: Sendable {
 
     package var isEmpty: Bool { stamps?.isEmpty == true }
     var areKnown: Bool { stamps != nil }
+    var places: [[UInt8]] { Array((stamps ?? [:]).keys) }
+
+    /// The paths under which a record has this file: its own in its real folder, and that of a link's target.
+    static func places(of relative: [UInt8], below root: String) -> [[UInt8]] {
+        let path: String = root + "/" + String(decoding: relative, as: UTF8.self)
+        let own: String? = realPath(path.parentDirectory).map {
+            ($0 == "/" ? "" : $0) + "/" + (path.pathComponents().last ?? "")
+        }
+        return Array(Set([own, realPath(path)].compactMap { $0.map { Array($0.utf8) } }))
+    }
 
     /// Stores the record if that is possible, and removes old ones.
     package mutating func save(as name: String, in folder: String, submitted: String) {

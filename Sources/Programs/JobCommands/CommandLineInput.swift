@@ -19,7 +19,7 @@ struct CommandLineInput: Sendable {
 
     /// Checks the input as far as that is possible without reading it. Only a sample sheet (`--rows`) is read here.
     /// - Parameter finished: see ``InPlaceCommand/finished``.
-    init(_ flags: SourceFlags, _ options: JobOptions, for spec: ScatterGatherSpec, without finished: Set<[UInt8]>?)
+    init(_ flags: SourceFlags, _ options: JobOptions, for spec: ScatterGatherSpec, without finished: FinishedWork?)
         throws(CoterieError)
     {
         (path, sharder) = (flags.input == "-" ? nil : flags.input, try options.sharder())
@@ -28,7 +28,7 @@ struct CommandLineInput: Sendable {
         do {
             let patterns: [String] = spec.fromJob == nil ? flags.files : []
             matches = try FileGlob.expand(patterns, allowsNone: finished != nil) { doubts.append($0) }
-                .filter { finished?.contains(Array($0.head.path.utf8)) != true }
+                .filter { finished?.leavesOut($0) != true }
         } catch {
             doubts.forEach(writeWarning)
             throw error
@@ -38,6 +38,7 @@ struct CommandLineInput: Sendable {
         files =
             if let sheet = flags.rows { try LocalShard.list(sheet: sheet, for: spec, warn: writeWarning) } else {
                 try LocalShard.list(matches, isStrict: spec.strict, warn: writeWarning)
+                    .map { shard in finished.map { shard.without($0.hasAdded) } ?? shard }
             }
         if let path, access(path, R_OK) != 0 {
             throw CoterieError(errno == ENOENT ? .notFound : .failed, "cannot read \(path): \(errnoMessage())")

@@ -12,8 +12,8 @@ import ScatterJobs
 import Transport
 
 final class InPlaceCommand {
-    /// The inputs to leave out, because an interrupted run has processed or written them. Nil if there was no such run.
-    private(set) var finished: Set<[UInt8]>?
+    /// Nil if there was no interrupted run.
+    private(set) var finished: FinishedWork?
     /// Why a file of the interrupted run has not got its place.
     private(set) var clash: CoterieError?
 
@@ -57,20 +57,25 @@ final class InPlaceCommand {
             _ = try await display.client.schedule(.cancelGather(id: handle.id))
             try await handle.refresh()
         }
-        if record.begun.isEmpty, command.done.isEmpty, handle?.job.state ?? .cancelled == .cancelled { return true }
+        if record.begun.isEmpty, command.earlier.isEmpty, handle?.job.state ?? .cancelled == .cancelled { return true }
+        let isCached: Bool = spec.cache && !spec.refresh && handle?.job.spec.cache ?? true
+        let edits = try InputEdits(of: command, record, isCached: isCached, in: UploadedFiles.folder)
         if let handle {
             writeError("coterie: scatter: finishing gather \(handle.id) of the same command, which was interrupted")
-            try await deliver(handle)
+            try await deliver(handle, edits)
         } else {
             writeWarning(
                 "gather \(command.id) of the same command was interrupted after it had changed files, and is gone")
         }
-        guard canLeaveOutInputs else { return try conclude(handle) }
+        guard canLeaveOutInputs else { return try conclude(handle, edited: edits.first) }
         earlier = try command.place()
         try earlier?.lock()
-        let delivery = try InPlaceDelivery(
-            root: record.root, job: record.tag, record: earlier, state: UploadedFiles.folder)
-        finished = command.finishedPaths(shards: earlier?.begun ?? [], written: delivery.writtenPaths)
+        finished = try FinishedWork(of: command, earlier ?? record, edits, in: UploadedFiles.folder)
+        if let path = finished?.missedEdit {
+            writeWarning(
+                "\(path.debugDescription) has changed since gather \(command.id) took it, but the inputs that this job "
+                    + "has already changed or deleted do not run again")
+        }
         return true
     }
 
@@ -82,9 +87,12 @@ final class InPlaceCommand {
     }
 
     /// Call this before any file of the new job is delivered.
-    func begin(job id: String, tag: String, inputs: [ShardFile]) throws(CoterieError) {
-        if finished != nil { writeError("coterie: scatter: running only the inputs that are left: \(inputs.count)") }
-        try command.replace(id: id, tag: tag, inputs: inputs, done: finished ?? [])
+    func begin(_ handle: JobHandle, tag: String, inputs: [ShardFile]) async throws(CoterieError) {
+        if finished != nil {
+            writeError("coterie: scatter: running the inputs that are left or may be outdated: \(inputs.count)")
+        }
+        await handle.remember(further: finished?.watched ?? [])
+        try command.replace(id: handle.id, tag: tag, inputs: inputs, after: finished ?? FinishedWork())
         earlier = nil
     }
 
@@ -99,11 +107,12 @@ final class InPlaceCommand {
         return nil
     }
 
-    private func deliver(_ handle: JobHandle) async throws {
+    private func deliver(_ handle: JobHandle, _ edits: InputEdits) async throws {
         var shown: JobDisplay = display
         shown.cancelsOnSignal = true
         shown.resumes = handle.job.hasReleasedResults
         shown.isFollowedByJob = canLeaveOutInputs
+        if canLeaveOutInputs { shown.edits = edits }
         let follower: JobFollower = JobFollower(shown)
         do { try await follower.show(handle) } catch {
             // The new job runs the shards that have failed or were cancelled.
@@ -113,7 +122,7 @@ final class InPlaceCommand {
     }
 
     /// For a job that must run with all its shards, or not at all.
-    private func conclude(_ handle: JobHandle?) throws(CoterieError) -> Bool {
+    private func conclude(_ handle: JobHandle?, edited: String?) throws(CoterieError) -> Bool {
         guard let handle else { return true }
         guard handle.job.state != .cancelled else {
             let rest: String = handle.job.isSubmitted ? "run the rest with: coterie gather retry \(handle.id); " : ""
@@ -125,6 +134,12 @@ final class InPlaceCommand {
             throw CoterieError(
                 .conflict, "gather \(handle.id) is finished, and standard input has not been read",
                 hint: "if that has other work, run the command again")
+        }
+        if let edited {
+            throw CoterieError(
+                .conflict,
+                "gather \(handle.id) is finished, but \(edited.debugDescription) has changed since it took that",
+                hint: "to apply the command once more, run it again")
         }
         return false
     }

@@ -34,6 +34,8 @@ struct JobDisplay {
     var isUnmerged = false
     /// Whether this command may go on to submit a job for the rest of this one's work.
     var isFollowedByJob: Bool = false
+    /// Tells the shards that such a job runs again if they are repeatable. Their output then comes from that job.
+    var edits: InputEdits?
 
     init(_ flags: ResultFlags, client: ClusterClient, loop: EventLoop) throws(CoterieError) {
         self.flags = flags

@@ -93,7 +93,7 @@ final class ResultPrinter {
         }
         while let result = try await next(of: reader) {
             try await showNotes(of: result)
-            if !isMerged { try await results.pass(result, to: write) }
+            if !isMerged, try await !isPrintedByNextJob(result) { try await results.pass(result, to: write) }
             position.buffered = reader.position
             if buffer.isEmpty, delivery?.hasPending != true { position.written = position.buffered }
         }
@@ -134,6 +134,14 @@ final class ResultPrinter {
         } else if display.acknowledgesParts {
             await acknowledge()
         }
+    }
+
+    /// Only the delivery of its files shows whether a shard is repeatable.
+    private func isPrintedByNextJob(_ result: StoredResult) async throws(CoterieError) -> Bool {
+        let shard: Int = result.head.shard
+        guard result.size(of: .output) > 0, display.edits?.outdates(shard: shard) == true else { return false }
+        try await flush()
+        return folder?.inPlace?.record?.repeatable.contains(shard) == true
     }
 
     /// Reads the next result. If that fails, the files of the earlier results are still installed.

@@ -110,13 +110,13 @@ package struct ScatterCommand: ParsableCommand {
     private typealias LocalParts = (input: CommandLineInput, files: [TreeFile], template: ManifestFile?)
 
     /// Finds and checks the job's files. The checks depend on the job's rules, and so on the cluster. This call blocks.
-    private func localParts(of spec: ScatterGatherSpec, _ options: JobOptions, without finished: Set<[UInt8]>? = nil)
+    private func localParts(of spec: ScatterGatherSpec, _ options: JobOptions, without finished: FinishedWork? = nil)
         throws -> LocalParts
     {
         let warnings: [String] = try options.check()
         let input = try CommandLineInput(source, options, for: spec, without: finished)
         for warning in warnings + spec.commandWarnings { writeWarning(warning) }
-        let files: [TreeFile] = try shipped.list(isStrict: spec.strict).files
+        let files: [TreeFile] = try shipped.list(isStrict: spec.strict).files.filter { finished?.hasAdded($0) != true }
         return (input, files, try readTemplate())
     }
 
@@ -168,7 +168,7 @@ package struct ScatterCommand: ParsableCommand {
         do {
             let job = try await api.submit(request)
             if let root, let tag = try await job.handle.remember(root: root) {
-                try inPlace?.begin(job: id, tag: tag, inputs: plan.matches)
+                try await inPlace?.begin(job.handle, tag: tag, inputs: plan.matches)
             }
             try await JobFollower(display).show(job.handle, upload: job.upload, detaches: submission.detach)
             if let clash = inPlace?.clash { throw clash }

@@ -2,7 +2,9 @@
 //
 //     id ID | job TAG     see ``PlaceRecord``
 //     input PATH          for each shard of `--files`, in their order
-//     done PATH           what the interrupted jobs before it have processed or written
+//     done PATH           what the interrupted jobs before it have changed or written
+//     repeatable PATH     an input for which they have only added files
+//     added PATH          such a file
 import Glibc
 import Model
 
@@ -10,8 +12,8 @@ import Model
 package struct CommandRecord: Sendable {
     package private(set) var id: String = ""
     package private(set) var tag: String = ""
-    package private(set) var done: Set<[UInt8]> = []
-    private var inputs: [[UInt8]] = []
+    package private(set) var earlier: FinishedWork = FinishedWork()
+    private(set) var inputs: [[UInt8]] = []
     private let path: String
 
     /// - Parameter words: what the command does, and where it runs.
@@ -22,25 +24,21 @@ package struct CommandRecord: Sendable {
             case "id": id = fields[1]
             case "job": tag = fields[1]
             case "input": inputs.append(Array(fields[1].utf8))
-            case "done": done.insert(Array(fields[1].utf8))
+            case "done": earlier.done.insert(Array(fields[1].utf8))
+            case "repeatable": earlier.repeatable.insert(Array(fields[1].utf8))
+            case "added": earlier.added.insert(Array(fields[1].utf8))
             default: break
             }
         }
     }
 
-    /// The paths that the command must not take as inputs when it continues.
-    /// - Parameter written: the files that the job has written, whose folders may be new too.
-    package func finishedPaths(shards begun: Set<Int>, written: [[UInt8]]) -> Set<[UInt8]> {
-        var paths: Set<[UInt8]> = Set(written)
-        for path in written { for end in path.indices where path[end] == 47 { paths.insert(Array(path[..<end])) } }
-        for (shard, input) in inputs.enumerated() {
-            if begun.contains(shard) { paths.insert(input) } else { paths.remove(input) }
+    package func replace(id: String, tag: String, inputs: [ShardFile], after work: FinishedWork) throws(CoterieError) {
+        let sets: [(String, Set<[UInt8]>)] = [
+            ("done", work.done), ("repeatable", work.repeatable), ("added", work.added),
+        ]
+        let finished: [String] = sets.flatMap { name, paths in
+            paths.map { "\(name) \(String(decoding: $0, as: UTF8.self))" }
         }
-        return paths.union(done)
-    }
-
-    package func replace(id: String, tag: String, inputs: [ShardFile], done: Set<[UInt8]>) throws(CoterieError) {
-        let finished: [String] = done.map { "done " + String(decoding: $0, as: UTF8.self) }
         try LineLog.replace(path, with: ["id \(id)", "job \(tag)"] + inputs.map { "input " + $0.head.path } + finished)
     }
 }

@@ -56,9 +56,6 @@ package final class InPlaceDelivery: @unchecked Sendable {
     /// Says where replaced content is kept, if any is.
     package var notice: String? { replaced.notice }
 
-    /// The relative paths of the files that the job's deliveries have written.
-    package var writtenPaths: [[UInt8]] { delivered.files.filter { $0.value.job == job }.map(\.key) }
-
     package func hasApplied(_ shard: Int) -> Bool { record?.applied.contains(shard) == true }
 
     /// Call ``settle(clashes:)`` after the last shard of a batch, also if this throws.
@@ -70,7 +67,7 @@ package final class InPlaceDelivery: @unchecked Sendable {
             return clashes.add(
                 problem: "no file of \(shard.name) is delivered, because \(shown(item.relativePath)) is in the way")
         }
-        try record?.begin(shard.number)
+        try record?.begin(shard.number, isRepeatable: shard.given.files.isEmpty)
         var isWhole: Bool = true
         for item in shard.items {
             let path: String = item.relativePath

@@ -3,6 +3,7 @@
 //
 //     job TAG | root PATH | time NANOSECONDS     written at the submission
 //     begun SHARD | applied SHARD                before a shard's first change, and after its last if all went well
+//     repeatable SHARD                           the shard changes or deletes no file that it was given
 //     ended                                      the job has ended, and a client has gone through all its results
 import EventLoop
 import Glibc
@@ -15,6 +16,7 @@ package final class PlaceRecord: @unchecked Sendable {
     /// Tells the job from another one with its id.
     package private(set) var tag: String = ""
     package private(set) var begun: Set<Int> = []
+    package private(set) var repeatable: Set<Int> = []
     package private(set) var hasEnded: Bool = false
     private(set) var applied: Set<Int> = []
     private(set) var time: Int64 = 0
@@ -64,8 +66,10 @@ package final class PlaceRecord: @unchecked Sendable {
 
     package func unlock() { log = nil }
 
-    func begin(_ shard: Int) throws(CoterieError) {
-        if begun.insert(shard).inserted { try log?.append(["begun \(shard)"], durably: begun.count == 1) }
+    func begin(_ shard: Int, isRepeatable: Bool) throws(CoterieError) {
+        guard begun.insert(shard).inserted else { return }
+        if isRepeatable { repeatable.insert(shard) }
+        try log?.append((isRepeatable ? ["repeatable \(shard)"] : []) + ["begun \(shard)"], durably: begun.count == 1)
     }
 
     func finish(_ shard: Int) throws(CoterieError) {
@@ -85,6 +89,7 @@ package final class PlaceRecord: @unchecked Sendable {
             case "root": root = value
             case "time": time = Int64(value) ?? 0
             case "begun": if let shard = Int(value) { begun.insert(shard) }
+            case "repeatable": if let shard = Int(value) { repeatable.insert(shard) }
             case "applied": if let shard = Int(value) { applied.insert(shard) }
             case "ended": hasEnded = true
             default: break

@@ -115,6 +115,8 @@ class InPlaceFolder:
                 self._problems.append(f"no file of {_owner(shard)} is delivered, because {self._root / blocked} is in the way")
                 return
             if self._record:
+                if not given:
+                    self._record.note(f"repeatable {shard}")
                 self._record.note(f"begun {shard}")
             results, has_deletions = [], any(file.is_deleted for file in given.values())
             for name, staged in items.items():
