@@ -113,7 +113,9 @@ extension NodeCore {
 
 extension NodeInput {
     /// For the simulator, which has no other thread to decode on.
-    package static func snapshotInstalled(_ metadata: SnapshotMetadata, state bytes: [UInt8]) -> NodeInput {
-        .snapshotInstalled(metadata, state: ReceivedState(decoding: bytes, highestLevel: FeatureLevel.highest))
+    package static func snapshotInstalled(
+        _ metadata: SnapshotMetadata, state bytes: [UInt8], highestLevel: Int = FeatureLevel.highest
+    ) -> NodeInput {
+        .snapshotInstalled(metadata, state: ReceivedState(decoding: bytes, highestLevel: highestLevel))
     }
 }

@@ -93,6 +93,8 @@ final class SimulatedStorage {
     }
     /// Asks the world to call ``finish(_:)`` for this thread after a while.
     var onStart: ((Thread) -> Void)?
+    /// The feature level of the node's release, which may be one that does not exist yet.
+    var highestLevel: Int = FeatureLevel.highest
 
     /// Options for the journal of a simulated node.
     static func options(_ id: NodeID) -> JournalOptions {
@@ -290,7 +292,7 @@ final class SimulatedStorage {
         else {
             return .snapshotRejected(snapshot: position)
         }
-        return .snapshotInstalled(stored.metadata, state: bytes)
+        return .snapshotInstalled(stored.metadata, state: bytes, highestLevel: highestLevel)
     }
 
     // MARK: - Crash

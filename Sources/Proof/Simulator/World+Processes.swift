@@ -50,6 +50,7 @@ extension World {
         options.raft.maxInflightMessages = [1, 2, 32, 256][Int(generator.next() % 4)]
         options.raft.trailingEntries = [0, 5, 50][Int(generator.next() % 3)]
         options.raft.snapshotRetry = .milliseconds(300)
+        storage.highestLevel = host.level
         host.storage = storage
         options.podLease = settings.podLease
         let core = try NodeCore(
@@ -189,7 +190,7 @@ extension World {
             }
         case .stopped: stopped(i)
         case .fenced where host.isCopy: crash(i, powered: true)
-        case .fenced where settings.upgrade != nil: try refusedForLevel(host)
+        case .fenced(let why) where settings.upgrade != nil: try refusedForLevel(host, why)
         case .fenced(let why): throw Violation("node \(i) has no place in its cluster: \(why)")
         // Simulated disks never lose synced data undetectably, so a node's history can never conflict with its
         // cluster's.

@@ -123,9 +123,9 @@ extension World {
 
     /// Handles a node that the cluster refuses because its release is too old: installs the next release, as the
     /// refusal tells an operator to do.
-    func refusedForLevel(_ host: SimulatedHost) throws {
+    func refusedForLevel(_ host: SimulatedHost, _ why: CoterieError) throws {
         guard let upgrade = settings.upgrade, host.level < oracle.replica.level, !isMember(host) else {
-            throw Violation("node \(host.index) of level \(host.level) is a member, and has no place any more")
+            throw Violation("node \(host.index) of level \(host.level) is a member, and has no place any more: \(why)")
         }
         note(34, UInt64(host.index), text: "node \(host.index) is refused for its level")
         statistics.refusedReleases += 1
