@@ -3,8 +3,8 @@ import Model
 import Wire
 
 public enum InputWarning: Hashable, Sendable, CustomStringConvertible {
-    /// What separates the columns of a table.
-    public enum TableKind: Hashable, Sendable { case delimited, spaced, oneColumn }
+    /// The layout of a table, which decides the remedy. Comments are no rows of CSV.
+    public enum TableKind: Hashable, Sendable { case delimited, spaced, oneColumn, belowComments }
 
     /// The input is not text that can be split into records.
     case foreign(ForeignFormat)
@@ -96,7 +96,8 @@ public enum InputWarning: Hashable, Sendable, CustomStringConvertible {
             return "the input looks like a table whose column names would be taken for data "
                 + "(remove them with tail -n +\(row + 1), or use \(asLines))"
         case .table(let row, let kind):
-            let remedy: String = kind == .spaced ? header(row) : row == 1 ? csv : "\(csv) and \(header(row))"
+            let remedy: String =
+                kind == .spaced || kind == .belowComments ? header(row) : row == 1 ? csv : "\(csv) and \(header(row))"
             return "the input looks like a table with a header, which only the first shard would get "
                 + "(use \(remedy) to give it to every shard, or \(asLines))"
         case .sequences(let format):

@@ -7,6 +7,7 @@ struct TableProbe: Sendable {
     /// Less than a segment of the input, so that the verdict precedes the first shard even if rows are long.
     private static let sampleBytes: UInt64 = 512 << 10
     private static let rowBytes: Int = 1 << 20
+    private static let hash: UInt8 = UInt8(ascii: "#")
 
     private struct Row {
         /// Without the line break at the end.
@@ -14,6 +15,11 @@ struct TableProbe: Sendable {
         var start: UInt64
         /// From 1, counting blank rows too.
         var number: Int
+
+        /// A cell such as `#12` or `#fff` begins no comment.
+        var isComment: Bool {
+            bytes.first == TableProbe.hash && [nil, TableProbe.hash, 32].contains(bytes.dropFirst().first)
+        }
     }
 
     /// The number of the row with the column names, and how its cells are separated.
@@ -26,6 +32,7 @@ struct TableProbe: Sendable {
 
     /// The first rows that are not blank; nil once they have been judged.
     private var sample: [Row]? = []
+    private var hasSkippedComments: Bool = false
     private var layout: (delimiter: UInt8, columns: Int)?
     /// The row that is being read, and the offset in it of its last line.
     private var row = Row(bytes: [], start: 0, number: 1)
@@ -75,6 +82,10 @@ struct TableProbe: Sendable {
         dropByteOrderMark()
         while row.bytes.last == 10 || row.bytes.last == 13 { row.bytes.removeLast() }
         if let count = sample?.count {
+            // Of the comments at the beginning only the last one counts, because it may have the column names, as in VCF.
+            if count == 1, row.bytes.first == TableProbe.hash, sample?[0].isComment == true {
+                (sample, hasSkippedComments) = ([], true)
+            }
             if !row.bytes.isEmpty { sample?.append(row) }
             let isLong: Bool = row.start + UInt64(row.bytes.count) >= TableProbe.sampleBytes
             if sample?.count == TableProbe.sampleRows || isLong && count > 0 { judgeSample() }
@@ -112,7 +123,7 @@ struct TableProbe: Sendable {
         }
         for row in rows { findMultilineCell(in: row) }
         if let layout, let index = HeaderRow.index(in: best, columns: layout.columns) {
-            header = (rows[index].number, .delimited)
+            header = (rows[index].number, hasSkippedComments ? .belowComments : .delimited)
         } else if isNamedTable, layout != nil, !rows[0].bytes.contains(where: { (48...57).contains($0) }) {
             header = (rows[0].number, .delimited)
         } else if case let words = rows.map({ $0.bytes.split { $0 == 32 || $0 == 9 } }), HeaderRow.isFirst(of: words) {

@@ -24,9 +24,18 @@ private func lines(_ count: Int, _ line: (Int) -> String) -> String { (1...count
         ("id,amount\n1,7\n", 1), ("\u{FEFF}\"id\";\"price\"\r\na;1,5\r\nb;NA\r\n", 1), (",n\n0,5\n1,7", 1),
         ("day\tnote\n2024-06-04\tx\n", 1), ("x\ty\nrow\t1\t2\nline\t3\t4\n", 1),
         ("land,2019,2020,2021\nPeru,1,2,3\n", 1), ("Sales,,\n\nid,name,n\n1,Ng,2\n", 3),
-        ("sample,reads\n" + lines(5) { "S\($0),r\($0).fq" }, 1),
+        ("sample,reads\n" + lines(5) { "S\($0),r\($0).fq" }, 1), ("#id,n\n" + lines(30) { "#\($0),7" }, 1),
     ])
     func aHeaderIsFound(text: String, row: Int) { #expect(doubt(text) == .table(headerRow: row, .delimited)) }
+
+    @Test func aHeaderIsFoundBelowManyComments() {
+        let comments = lines(300) { "##contig=<ID=\($0),note=\"a, b\">" }
+        let rows = lines(30) { "chr1\t\($0)\t.\tA" }
+        for names in ["#CHROM\tPOS\tID\tREF\n", "CHROM\tPOS\tID\tREF\n"] {
+            #expect(doubt(comments + names + rows) == .table(headerRow: 301, .belowComments))
+        }
+        #expect(doubt(comments + rows) == nil && doubt(comments) == nil)
+    }
 
     @Test func aHeaderIsFoundWithoutDelimiters() {
         #expect(doubt("x y\n" + lines(3) { "\($0)  7" }) == .table(headerRow: 1, .spaced))
