@@ -195,12 +195,8 @@ package struct TransferCommand: ParsableCommand {
 
 /// Finds the id of a member by its name or id.
 private func memberID(_ name: String, _ client: ClusterClient) async throws(CoterieError) -> NodeID {
-    let members = try await client.query(.members)
-    // A host that was reset rejoins under the name of its former node, so prefer a live member.
-    let named: [JSONValue] = members.list("members").filter { $0.string("name") == name || $0.string("id") == name }
-    let member: JSONValue? = named.first { $0["state"] == "alive" || $0["state"] == "suspect" } ?? named.first
-    guard let id = member?["id"]?.stringValue.flatMap({ NodeID(text: $0) }) else {
-        throw CoterieError(.notFound, "there is no member \(name)", hint: "see: coterie members")
+    guard let id = NodeID(text: try await client.member(name).string("id")) else {
+        throw CoterieError(.failed, "an answer of the wrong kind")
     }
     return id
 }

@@ -201,11 +201,7 @@ package enum Invocation {
     ) async throws -> Value {
         let here = try await client.query(.status)["node"]
         if here?["name"]?.stringValue == name || here?["id"]?.stringValue == name { return try await ask(client) }
-        let members = try await client.query(.members)
-        let member = members.list("members").first { $0["name"]?.stringValue == name || $0["id"]?.stringValue == name }
-        guard let member else {
-            throw CoterieError(.notFound, "there is no member \(name)", hint: "see: coterie members")
-        }
+        let member: JSONValue = try await client.member(name)
         // A node of a local cluster (`coterie up`) is reached through its Unix socket. Other nodes are reached over the
         // network, which needs a key.
         var endpoints = try endpoints().addresses.filter {
