@@ -40,7 +40,7 @@ extension NodeCore {
         if kind == .clock {
             let (wall, real): (UInt64, UInt64) = (try reader.u64(), try reader.u64())
             if wall > 0 { clocks.read(wall, of: from, askedAt: askedAt, now: now) }
-            if real > 0, from == raft?.leader { realClock.limit(toLeader: real, askedAt: askedAt, now: now) }
+            if real > 0, from == raft?.leader { realClock.follow(leader: real, askedAt: askedAt, now: now) }
             compareClocks()
         } else {
             let definesTime: Bool = raft?.isLeader == true && !realClock.reliesOnWall(state.queues)

@@ -4,7 +4,7 @@
 //
 // Normally a node receives entries just after they were written. It then takes the time of the last entry and adds what
 // its monotonic clock has measured since, so wall clocks do not matter. After a restart of the whole cluster, a node
-// has only old entries. Only then does it use its wall clock: the difference from the wall clock in the last entry
+// has only old entries, and no leader to ask. Only then does it use its wall clock: the difference from the wall clock in the last entry
 // tells how much time has passed.
 import Model
 import Queues
@@ -22,6 +22,8 @@ struct RealClock: Sendable {
     private static let drift: UInt64 = 5_000
     /// A difference of at most so many milliseconds is not worth a message or a log entry.
     private static let tolerance: UInt64 = 20
+    /// A reading that is at most so many milliseconds behind counts as exact.
+    private static let exactness: UInt64 = 250
 
     /// A lower bound of real time, from the stamp of an applied entry: an entry is always applied after it was stamped.
     private var known: Reading?
@@ -34,6 +36,7 @@ struct RealClock: Sendable {
     private var lastStamp: UInt64 = 0
     /// The last term whose stamps made this node ask the leader for its time.
     private var askedTerm: UInt64 = 0
+    private var lastAsked: MonotonicTime?
 
     init(_ queues: QueueMachine, now: MonotonicTime) {
         if queues.realTime > 0 { known = Reading(milliseconds: queues.realTime, at: now) }
@@ -81,13 +84,18 @@ struct RealClock: Sendable {
         guard !isExact, mark.map({ $0.elapsed(now) >= 1_000 }) ?? true else { return }
         // The reading is exact if entries arrive at the pace of this node's clock. Replayed entries arrive faster than
         // they were written.
-        if let mark { isExact = RealClock.distance(time, mark.value(now)) <= 250 }
+        if let mark { isExact = RealClock.distance(time, mark.value(now)) <= RealClock.exactness }
         mark = Reading(milliseconds: time, at: now)
     }
 
-    /// Whether to ask the leader for its time, because the last stamp is behind this node's count. The stamp may only
-    /// have arrived late, or a restarted leader has counted too little downtime. Returns true at most once for a term.
+    /// Whether to ask the leader for its time. A node does so until its reading is exact, so that it needs no wall clock
+    /// when it leads. It also asks, once for a term, if the last stamp is behind its own count. The stamp may only have
+    /// arrived late, or a restarted leader has counted too little downtime.
     mutating func asksLeader(_ queues: QueueMachine, term: UInt64, now: MonotonicTime) -> Bool {
+        if reliesOnWall(queues), lastAsked.map({ now - $0 > .milliseconds(Int64(RealClock.exactness)) }) ?? true {
+            lastAsked = now
+            return true
+        }
         guard term > askedTerm, let known, known.value(now) > queues.realTime + RealClock.tolerance else {
             return false
         }
@@ -95,12 +103,16 @@ struct RealClock: Sendable {
         return true
     }
 
-    /// Gives up any lead over the leader, which would end delays early once this node leads. The leader read its time
-    /// after `askedAt`, so even a slow answer is an upper bound.
-    mutating func limit(toLeader milliseconds: UInt64, askedAt: MonotonicTime, now: MonotonicTime) {
-        guard askedAt <= now, let own = known?.value(now), milliseconds < own else { return }
+    /// Takes the leader's answer. The leader read its time after `askedAt`, so even a slow answer is an upper bound. This
+    /// node gives up any lead over that, which would end delays early once it leads. A quick answer is exact.
+    mutating func follow(leader milliseconds: UInt64, askedAt: MonotonicTime, now: MonotonicTime) {
+        guard askedAt <= now else { return }
         let bound: UInt64 = Reading(milliseconds: milliseconds, at: askedAt).value(now)
+        let own: UInt64 = known?.value(now) ?? 0
         if own > bound + RealClock.tolerance { known = Reading(milliseconds: bound, at: now) }
+        guard !isExact, bound - milliseconds <= RealClock.exactness else { return }
+        if own < milliseconds { known = Reading(milliseconds: milliseconds, at: now) }
+        isExact = true
     }
 
     /// Whether the replicated state needs a fresh stamp. The state remembers real time, log time and the wall clock of

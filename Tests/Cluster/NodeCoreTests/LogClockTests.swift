@@ -22,4 +22,19 @@ import Wire
         let ticks = [due - .milliseconds(1), due, due].map { clock.ticks(state, real, now: $0) }
         #expect(ticks == [false, true, false])
     }
+
+    @Test func aFollowerNeedsNoWallClockAfterTheFirstEntry() throws {
+        var trio = try Trio()
+        let leader = try #require(trio.leader)
+        for node in 0..<3 {
+            trio.cores[node].handle(.wallClock(1_800_000_000_000 + (node == leader ? 0 : 900)), now: trio.now)
+        }
+        trio.run(.milliseconds(300))
+        _ = trio.ask(.put([NewJob(tube: "t", delayMilliseconds: 60_000, body: [])]), 1, at: leader)
+        trio.run(.milliseconds(100))
+        for core in trio.cores {
+            #expect(!core.realClock.reliesOnWall(core.state.queues))
+            #expect(core.queueTime <= trio.cores[leader].queueTime + 100)
+        }
+    }
 }
