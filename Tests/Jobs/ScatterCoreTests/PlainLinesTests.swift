@@ -24,7 +24,7 @@ private func lines(_ count: Int, _ line: (Int) -> String) -> String { (1...count
         ("id,amount\n1,7\n", 1), ("\u{FEFF}\"id\";\"price\"\r\na;1,5\r\nb;NA\r\n", 1), (",n\n0,5\n1,7", 1),
         ("day\tnote\n2024-06-04\tx\n", 1), ("x\ty\nrow\t1\t2\nline\t3\t4\n", 1),
         ("land,2019,2020,2021\nPeru,1,2,3\n", 1), ("Sales,,\n\nid,name,n\n1,Ng,2\n", 3),
-        ("sample,reads\n" + lines(5) { "S\($0),r\($0).fq" }, 1), ("#id,n\n" + lines(30) { "#\($0),7" }, 1),
+        ("sample,reads\n" + lines(5) { "S\($0),r\($0).fq" }, 1),
     ])
     func aHeaderIsFound(text: String, row: Int) { #expect(doubt(text) == .table(headerRow: row, .delimited)) }
 
@@ -35,6 +35,7 @@ private func lines(_ count: Int, _ line: (Int) -> String) -> String { (1...count
             #expect(doubt(comments + names + rows) == .table(headerRow: 301, .belowComments))
         }
         #expect(doubt(comments + rows) == nil && doubt(comments) == nil)
+        #expect(doubt("#id,n\n" + lines(30) { "#\($0),7" }) == .table(headerRow: 1, .oneColumn))
     }
 
     @Test func aHeaderIsFoundWithoutDelimiters() {
