@@ -54,8 +54,8 @@ final class JobRun {
         timer = LoopTimer(loop: worker.loop)
     }
 
-    /// Whether this run counts against the worker's concurrency limit.
-    var isActive: Bool { stage == .waiting || stage == .running }
+    /// Whether this run counts against the worker's concurrency limit, as it does until it has sent its outcome.
+    var isActive: Bool { stage != .doubtful }
 
     func start() { controller.start { [weak self] in self?.obey($0) } }
 

@@ -21,6 +21,9 @@ struct WorkerTests {
         var losesLeases = false
         /// The number of requests that fail before the first success.
         var failures = 0
+        /// If true, the answers about a queue's backoff wait in `heldBackoffs`.
+        var holdsBackoffs = false
+        var heldBackoffs: [() -> Void] = []
         private(set) var mostReserved = 0
         private(set) var hasReleasedHolder = false
 
@@ -33,7 +36,8 @@ struct WorkerTests {
         func endWait() -> Bool { false }
 
         func hasBackoff(in tube: String, done: @escaping (Result<Bool, CoterieError>) -> Void) {
-            loop.beforeWaiting { done(.success(false)) }
+            guard holdsBackoffs else { return loop.beforeWaiting { done(.success(false)) } }
+            heldBackoffs.append { done(.success(false)) }
         }
 
         func featureLevel(done: @escaping (Result<Int, CoterieError>) -> Void) {
@@ -165,6 +169,21 @@ struct WorkerTests {
         #expect(queue.mostReserved == 3)
         stop(test, worker)
         #expect(worker.deleted == 1 && worker.buried == 2 && worker.released == 3)
+    }
+
+    @Test func aFailedJobKeepsItsPlaceUntilItIsReleased() throws {
+        let test = try TestLoop()
+        let queue = TestQueue(test.loop)
+        queue.holdsBackoffs = true
+        queue.put(1, "exit 1")
+        let worker = try worker(test, queue, ". \"$WORK_ITEM_FILE\"") { $0.concurrency = 2 }
+        #expect(test.run { queue.heldBackoffs.count == 1 })
+        for id in 2...5 { queue.put(UInt64(id), "exit 0") }
+        #expect(test.run { queue.told.count == 4 }, "\(queue.told)")
+        queue.heldBackoffs[0]()
+        #expect(test.run { queue.told.count == 5 }, "\(queue.told)")
+        #expect(queue.mostReserved == 2)
+        stop(test, worker)
     }
 
     @Test func theLeaseIsKeptWhileTheCommandRunsAndTheAnswerIsRepeated() throws {
