@@ -29,12 +29,14 @@ struct JobsAhead {
     private var streak: Int = 0
     private var pace: Int64 = 0
     private var wasLastQuick: Bool = false
+    /// Whether the jobs of the next answer follow some that were given back, and so must not start before those.
+    private var isNextOutOfOrder: Bool = false
 
     init(concurrency: Int) { self.concurrency = concurrency }
 
     var isEmpty: Bool { held.isEmpty }
     var count: Int { held.count }
-    /// When ``takeAll()`` is due.
+    /// When ``takeAll(isAsking:)`` is due.
     var deadline: MonotonicTime? { held.first.map { $0.arrived + (wasLastQuick ? JobsAhead.holdTime : .zero) } }
 
     /// How many more jobs to reserve now. It is 0 until half of them have started, so that requests are few.
@@ -55,14 +57,17 @@ struct JobsAhead {
     /// Takes the answer to a request. An empty one ends the streak, so that the worker waits for jobs in the usual way.
     mutating func add(_ jobs: [ReservedJob], asked: MonotonicTime, now: MonotonicTime) {
         if jobs.isEmpty { streak = 0 }
+        // Such jobs are due at once, as they are after a slow job.
+        if exchange(&isNextOutOfOrder, with: false) { wasLastQuick = false }
         for job in jobs { held.append(Held(job: job, asked: asked, arrived: now)) }
     }
 
     mutating func next() -> Held? { held.popFirst() }
 
     /// Returns the jobs to give back.
-    mutating func takeAll() -> [Held] {
-        streak = 0
+    /// - Parameter isAsking: whether a request for further jobs is under way. Those are then given back too.
+    mutating func takeAll(isAsking: Bool) -> [Held] {
+        (streak, isNextOutOfOrder) = (0, isAsking)
         return held.takeAll()
     }
 }

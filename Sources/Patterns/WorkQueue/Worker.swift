@@ -289,7 +289,9 @@ public final class Worker: SuppliedContainer, ProgressSource {
     private func startJobsAhead() {
         guard let deadline = ahead.deadline else { return }
         guard !isStopping, !breaker.isOpen, loop.now < deadline else {
-            for held in ahead.takeAll() { newRun(held.job, asked: held.asked, isAhead: true).giveBackUnstarted() }
+            for held in ahead.takeAll(isAsking: isAsking) {
+                newRun(held.job, asked: held.asked, isAhead: true).giveBackUnstarted()
+            }
             return outcomes.send()
         }
         while idlePlaces > 0, let held = ahead.next() { newRun(held.job, asked: held.asked, isAhead: true).start() }

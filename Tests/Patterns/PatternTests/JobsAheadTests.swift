@@ -33,7 +33,16 @@ import Testing
         ahead.add(jobs(2), asked: .zero, now: .zero)
         ahead.add([], asked: .zero, now: .zero)
         #expect(ahead.wanted == 0 && ahead.deadline == .zero + JobsAhead.holdTime)
-        #expect(ahead.takeAll().count == 2 && ahead.deadline == nil)
+        #expect(ahead.takeAll(isAsking: false).count == 2 && ahead.deadline == nil)
+    }
+
+    @Test(arguments: [false, true]) func jobsThatArriveAfterEarlierOnesWereGivenBackAreDueAtOnce(isAsking: Bool) {
+        var ahead: JobsAhead = after(100, of: .zero)
+        ahead.add(jobs(2), asked: .zero, now: .zero)
+        _ = ahead.takeAll(isAsking: isAsking)
+        ahead.jobEnded(succeeded: true, after: .zero)
+        ahead.add(jobs(2), asked: .zero, now: .zero)
+        #expect(ahead.deadline == .zero + (isAsking ? .zero : JobsAhead.holdTime))
     }
 
     @Test(arguments: [false, true]) func afterAFailedOrSlowJobAllAreDueAtOnce(isSlow: Bool) {
