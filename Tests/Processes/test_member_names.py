@@ -16,9 +16,7 @@ def test_a_new_agent_is_given_time_to_hear_of_a_member(new_cluster):
         cluster.kill(["n0"])
         cluster.start(["n0"])
         cordon = client.start("cordon", "cordon", "n2")
-        # The command starts sooner than these, so it has asked by the time that they have ended.
-        for _ in range(3):
-            assert [member["name"] for member in client.json("members")["members"]] == ["n0"]
+        until("the command waits", lambda: "has heard of all members" in (cluster.directory / "cordon.log").read_text())
         for name in cluster.others("n0"):
             cluster.send(name, signal.SIGCONT)
         assert cordon.wait(TIMEOUT) == 0, (cluster.directory / "cordon.log").read_text()

@@ -53,7 +53,7 @@ public struct GatherEnd: Hashable, Sendable {
         self.message = message
     }
 
-    /// The exit code of `scatter`, `gather wait` and `gather result`; see docs/reference/cli.md, "Exit codes". A partial result
+    /// The exit code of `scatter` and `gather result`; see docs/reference/cli.md, "Exit codes". A partial result
     /// counts as success if it reaches `--min-success`.
     public func exitCode(propagate: Bool = false) -> Int32 {
         switch state {

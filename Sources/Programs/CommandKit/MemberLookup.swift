@@ -10,6 +10,7 @@ extension ClusterClient {
     /// The entry of `coterie members` with this name or id.
     nonisolated(nonsending) package func member(_ name: String) async throws(CoterieError) -> JSONValue {
         let end: MonotonicTime = loop.now + ClusterClient.joinTime
+        var hasWaited: Bool = false
         while true {
             let members: [JSONValue] = try await query(.members).list("members")
             // A host that was reset rejoins under the name of its former node, so prefer a live member.
@@ -23,6 +24,8 @@ extension ClusterClient {
             guard !knowsAll, loop.now < end else {
                 throw CoterieError(.notFound, "there is no member \(name)", hint: "see: coterie members")
             }
+            if !hasWaited { writeError("coterie: waiting until the node has heard of all members") }
+            hasWaited = true
             await loop.sleep(.milliseconds(100))
         }
     }
