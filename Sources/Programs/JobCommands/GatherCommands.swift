@@ -182,10 +182,11 @@ package struct GatherWait: ParsableCommand {
             if !Invocation.options.json { end.list("sourceWarnings").compactMap(\.stringValue).forEach(writeWarning) }
             await GatherText.explain(end, ClusterAPI(client, loop))
             let shards = end["shards"] ?? .null
-            let hasOwnFailure: Bool = end.list("failures").contains { $0["shard"] == .null }
+            let required: Int = ScatterGatherSpec.required(
+                end["minSuccess"]?.doubleValue ?? 1, of: Int(shards.int("total")))
             switch GatherState(rawValue: end.string("state")) {
             case .succeeded, .partial: break
-            case .failed where shards.int("successful") > 0 && !hasOwnFailure:
+            case .failed where shards.int("successful") > 0 && shards.int("successful") < required:
                 throw Invocation.Exit(code: Model.ExitCode.partial.rawValue)
             case .failed, .cancelled, .running, nil: throw Invocation.Exit(code: Model.ExitCode.failed.rawValue)
             }
