@@ -36,9 +36,11 @@ class Sweep:
         for shard in shards or [""]:
             (self.directory / f"go{shard}").touch()
 
-    def update(self, *flags):
-        """Afterwards replaces the leader and the root."""
+    def update(self, *flags, starts=None):
+        """Afterwards replaces the leader and the root, once `starts` shards have begun."""
         self.client.run("gather", "update", "j", *flags)
+        if starts is not None:
+            self.await_starts(starts)
         # A new root waits only for the attempts that the job's record has, which are those older than a second.
         until("the running shards are recorded", lambda: all(
             shard["milliseconds"] > 2000 for shard in self.client.json("gather", "shards", "j", "--running")["shards"]))
@@ -73,13 +75,13 @@ def test_a_hold_frees_the_cores_and_a_cap_holds(cluster, flags):
     until("the running shards end", lambda: job.status["shards"]["successful"] == 3)
     assert job.client.run("scatter", "--index=3", "--parallel=3", "--leaf=echo urgent") == "urgent\n" * 3
     job.await_starts(3)
-    job.update("--parallel=1")
+    job.update("--parallel=1", starts=4)
     for count in (4, 5):
         job.await_starts(count)
         until("the root reports one shard", lambda: job.status["shards"]["running"] == 1)
         job.await_starts(count)
         job.release(job.starts[-1])
-    job.update("--parallel=all")
+    job.update("--parallel=all", starts=8)
     job.await_starts(8)
     job.release()
     assert job.client.run("gather", "attach", "j") == numbers(range(8)) and len(job.starts) == 8

@@ -8,7 +8,6 @@ struct StartWatch {
     let countsRoot: Bool
     /// When a leaf was last known to be starting while none worked; nil if one has worked since.
     var exposedAt: MonotonicTime?
-    var isStopping: Bool = false
     var leaves: LeafStarts
     var readAt: MonotonicTime
     var needsPlacement: Bool = false
@@ -28,13 +27,6 @@ extension RootMachine {
     private static let startReads: (troubled: TimeSpan, usual: TimeSpan) = (.milliseconds(500), .seconds(5))
     /// A root that has seen no starting leaf for this long cannot be lost through a setup.
     private static let exposure: TimeSpan = .seconds(60)
-
-    /// The root was told to stop, as in a drain, so its loss must not count against the job.
-    /// - Returns: whether the driver must commit the root's status once more.
-    public mutating func excuseLoss() -> Bool {
-        starts?.isStopping = true
-        return starts?.countsRoot == true
-    }
 
     /// Call with each heartbeat.
     mutating func reviewStarts(now: MonotonicTime) {
@@ -158,7 +150,7 @@ extension RootMachine {
         guard let watch = starts else { return }
         let isMerging: Bool = spec.merge != nil && plan.state != .running
         let isExposed: Bool = isMerging || watch.exposedAt.map { now - $0 < RootMachine.exposure } == true
-        status.lostStarts = watch.leaves.lostStarts + (watch.countsRoot && isExposed && !watch.isStopping ? 1 : 0)
+        status.lostStarts = watch.leaves.lostStarts + (watch.countsRoot && isExposed && !isStopping ? 1 : 0)
         status.slowLeaves = slowLeaves(among: watch.leaves, now: now)
         guard mayExplain else {
             for at in status.slowLeaves.indices { status.slowLeaves[at].isAwaited = false }

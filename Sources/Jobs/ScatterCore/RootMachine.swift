@@ -28,7 +28,7 @@ public struct RootMachine {
         /// In a job with `here`, a leaf of an earlier root may still be writing into the shared directory.
         case awaitingLeaves
         case dispatching
-        /// The lease has expired, or the job has a newer root.
+        /// The lease has expired, the job has a newer root, or this one was told to stop.
         case unconfirmed
         case closed
     }
@@ -55,6 +55,7 @@ public struct RootMachine {
     public private(set) var phase: Phase = .adopting
     /// The job's epoch in the last read of its record, and when that read began.
     private var confirmation: (epoch: Int, at: MonotonicTime)?
+    private(set) var isStopping: Bool = false
     /// Whether the job's files are stored, so that leaves can be welcomed.
     var hasFiles: Bool
 
@@ -157,7 +158,7 @@ public struct RootMachine {
     private func runningShards(now: MonotonicTime) -> [RunningShard] {
         // With `here` (a shared directory), report even shards that have just started, so that the next root can say
         // which attempts were stopped.
-        let age: TimeSpan = plan.options.isExclusive ? .zero : SilentLeaves.youngShard
+        let age: TimeSpan = plan.options.isExclusive || isStopping ? .zero : SilentLeaves.youngShard
         return plan.oldestAttempts(startedBy: now - age).compactMap { attempt in
             guard let at = position(of: attempt.leaf) else { return silent[attempt.leaf] }
             guard links[at].mayRun(attempt.id) else { return nil }
@@ -184,7 +185,7 @@ public struct RootMachine {
     public mutating func confirmed(epoch: Int, at time: MonotonicTime) { confirmation = (epoch, time) }
 
     private func hasLease(now: MonotonicTime) -> Bool {
-        guard let confirmation, confirmation.epoch == epoch else { return false }
+        guard let confirmation, confirmation.epoch == epoch, !isStopping else { return false }
         return now - confirmation.at < RootMachine.lease
     }
 
@@ -301,6 +302,13 @@ public struct RootMachine {
     }
 
     // MARK: - The end
+
+    /// The root was told to stop, as in a drain. It assigns no more shards, and its status lists even the youngest, so
+    /// that its successor waits for their leaves. Its loss does not count against the job.
+    public mutating func prepareToStop(now: MonotonicTime) {
+        isStopping = true
+        review(now: now)
+    }
 
     /// Fails the job as a whole. What is finished is still committed.
     public mutating func fail(_ why: String, cause: Cause? = nil, now: MonotonicTime) {

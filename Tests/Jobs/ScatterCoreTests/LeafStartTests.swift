@@ -232,7 +232,7 @@ private final class StartBench {
         let job = StartBench()
         for round in 0..<20 {
             job.pods = [:]
-            if round % 2 == 0 { _ = job.bench.root.excuseLoss() } else { job.pass(seconds: 70) }
+            if round % 2 == 0 { job.bench.change { $0.prepareToStop(now: $1) } } else { job.pass(seconds: 70) }
             job.commit()
             job.replaceRoot()
         }

@@ -118,6 +118,17 @@ final class RootBench {
         }
     }
 
+    @Test func `a root that is told to stop assigns nothing, and reports even a shard that has just begun`() throws {
+        let bench = RootBench(.claimed(shards: 3))
+        bench.say(.ask)
+        bench.say(.started(try #require(bench.orders.first).attempt))
+        #expect(bench.root.status(blocker: nil, now: bench.now).runningShards.isEmpty)
+        bench.change { $0.prepareToStop(now: $1) }
+        bench.say(.ask)
+        #expect(bench.orders.count == 1)
+        #expect(bench.root.status(blocker: nil, now: bench.now).runningShards.map(\.shard) == [0])
+    }
+
     @Test func `a root that has seen a newer epoch assigns nothing`() {
         let bench = RootBench(.claimed(shards: 1))
         bench.root.confirmed(epoch: 2, at: .zero)

@@ -121,9 +121,13 @@ final class Dispatcher {
         }
     }
 
-    /// Like ``saveLogs(then:)``, for a root that was told to stop. It also keeps its end from counting as a loss.
+    /// Like ``saveLogs(then:)``, for a root that was told to stop. It also commits what its successor must know.
     func prepareToStop(then: @escaping () -> Void) {
-        guard root.excuseLoss(), status.lostStarts != handle.job.status.lostStarts else { return saveLogs(then: then) }
+        change { $0.prepareToStop(now: $1) }
+        let (last, told): (RootStatus, RootStatus) = (status, handle.job.status)
+        guard last.lostStarts != told.lostStarts || last.runningShards != told.runningShards else {
+            return saveLogs(then: then)
+        }
         change { $0.saveLogs(now: $1) }
         loop.spawn { [self] in
             let until: MonotonicTime = loop.now + Dispatcher.partingTime
