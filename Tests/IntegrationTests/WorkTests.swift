@@ -126,9 +126,11 @@ extension Integration {
                     for process in killed { kill(process, SIGKILL) }
                 }
                 _ = try await cluster.untilLog("p", "work", contains: "2")
-                try await eventually("the elector runs again and has renewed the lease") {
-                    let pod = try await cluster.json(["get", "pods", "p"])
-                    return pod.text().contains("\"restartCount\":1")
+                // Only an elector that has its lease back releases it at once. Otherwise the pod's end does, which
+                // waits for the worker's job.
+                try await eventually("the elector runs again and leads") {
+                    let answer = try await cluster.coterie(["exec", "p", "--", "curl", "-s", "127.0.0.1:4040/v1"])
+                    return answer.stdout.contains("\"leader\":true")
                 }
                 #expect(try await boss()["token"] == token)
                 try await cluster.ok(["delete", "pod", "p"])
