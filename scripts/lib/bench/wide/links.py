@@ -113,8 +113,9 @@ def cases(desk: Desk) -> Iterator[Case]:
             return desk.run(command + " | uniq")
 
     leaf, clear_homes = shlex.quote(f"cksum <input; {AWAIT_ALL}"), "rm -rf homes/*/*"
+    # A shard takes all cores of its host. Otherwise a quick host also gets the shard of one that needs over 20 s.
     yield Case("links.file", f"--file for all hosts, {label}",
-               lambda: on_all_hosts(f"coterie scatter --file input --index {HOSTS} --parallel {HOSTS} --leaf {leaf}"),
+               lambda: on_all_hosts(f"coterie scatter --file input --index {HOSTS} --parallel {HOSTS} --cpus {slots} --leaf {leaf}"),
                [Peer("parallel --basefile", lambda: on_all_hosts(f"seq {HOSTS} | {parallel(jobs=1)} --basefile input -N0 {leaf}"), most=0.25),
                 Peer("one transfer", f"{ssh} h1 'tee input | cksum' <input", most=2)],
                renew=renew, reset=clear_homes, expected="cksum <input", probe=probe)
