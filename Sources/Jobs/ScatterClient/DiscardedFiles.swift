@@ -30,7 +30,7 @@ extension JobHandle {
     /// - Parameter merge: the merge's result, if the job's record does not have it yet.
     package func onlyDiscardedFiles(merge: AttemptFacts? = nil) async throws(CoterieError) -> String? {
         guard merge?.fileBytes ?? 0 == 0 else { return nil }
-        let reader: ResultReader = ResultReader(self, follows: false, onlyNotes: true)
+        let reader: ResultReader = ResultReader.searchingNotes(of: self)
         var first: ShardResult?
         while let result = try await reader.next() {
             guard result.head.state == .done else { continue }

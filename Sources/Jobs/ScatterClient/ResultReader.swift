@@ -109,6 +109,15 @@ public final class ResultReader {
     /// How many batches the job had when windows were last planned. Until the current window is used up, only a new
     /// batch is a reason to plan again.
     private var plannedBatches: Int = 0
+    /// Whether the next window has a single result, and nothing is downloaded ahead of it.
+    private var beginsWithOne: Bool = false
+
+    /// A reader for a search among the results that have more than standard output. The first usually ends the search.
+    package static func searchingNotes(of handle: JobHandle) -> ResultReader {
+        let reader: ResultReader = ResultReader(handle, follows: false, onlyNotes: true)
+        reader.beginsWithOne = true
+        return reader
+    }
 
     /// - Parameter follows: wait for results while the job runs, instead of passing over what is missing now.
     public init(_ handle: JobHandle, from position: Int = 0, follows: Bool, onlyNotes: Bool = false) {
@@ -198,10 +207,13 @@ public final class ResultReader {
         while windows.count < 2 || hasOnlySmallWindows {
             var window = ResultWindow()
             unplanned = unplanned ?? nextStep()
-            while let step = unplanned, window.add(step, of: job) { unplanned = nextStep() }
+            while let step = unplanned, !beginsWithOne || window.steps.isEmpty, window.add(step, of: job) {
+                unplanned = nextStep()
+            }
             guard !window.steps.isEmpty else { return }
             window.startDownloads(from: handle)
             windows.append(window)
+            if exchange(&beginsWithOne, with: false) { return }
         }
     }
 

@@ -6,7 +6,7 @@ import ScatterJobs
 extension JobHandle {
     /// The warning for a job that has found no output in this source; nil if the source has returned no files either.
     func unreadFilesWarning() async throws(CoterieError) -> String? {
-        let reader = ResultReader(self, follows: false, onlyNotes: true)
+        let reader = ResultReader.searchingNotes(of: self)
         var hasFiles: Bool = try await reader.merged()?.hasReturnedFile() ?? false
         while !hasFiles, let result = try await reader.next() { hasFiles = try await result.hasReturnedFile() }
         guard hasFiles else { return nil }
