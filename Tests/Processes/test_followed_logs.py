@@ -1,6 +1,7 @@
 """`logs -f` follows a workload's pods as they are replaced."""
 
 import json
+import signal
 
 from cluster import until
 
@@ -53,3 +54,24 @@ def test_a_follower_shows_every_line_of_later_pods_once(new_cluster):
             await_lines(*of(4))
             client.run("delete", "deployment", "web")
             await_lines("4-end", "4-end")
+
+
+def test_a_follower_that_was_cut_off_shows_every_run_that_it_has_missed(new_cluster):
+    with new_cluster(1, keep_pods=True) as cluster:
+        cluster.await_level()
+        client = cluster.client()
+        path = client.directory / "follower.out"
+        roll_out(client, 1)
+        with client.running("follower", "logs", "deployment/web", "-f") as follower:
+            until("the follower reads", lambda: "1-c" in path.read_text())
+            follower.send_signal(signal.SIGSTOP)
+            try:
+                cluster.kill(cluster.names)
+                cluster.start(cluster.names)
+                for version in (2, 3):
+                    roll_out(client, version)
+                    until("the container has printed", lambda version=version: f"{version}-c" in client.run("logs", "web-0", "-c", "helper"))
+            finally:
+                follower.send_signal(signal.SIGCONT)
+            until("the follower has caught up", lambda: "3-c" in path.read_text())
+            assert path.read_text().split()[1::2] == [f"{version}-{word}" for version in (1, 2, 3) for word in ("a", "b", "c", "end")][:-1]

@@ -236,6 +236,7 @@ extension PodLogQuery {
             pod: pod, container: values["container"], follows: values["follow"] == "1",
             tail: values["tail"].flatMap { Int($0) }, since: values["since"])
         (isPrevious, attaches, isForwarded) = (values["previous"] == "1", values["attach"] == "1", values["hop"] != nil)
+        spansRuns = values["runs"] == "all"
     }
 
     fileprivate var parameters: String {
@@ -245,7 +246,7 @@ extension PodLogQuery {
         let all: [(name: String, value: String?)] = [
             ("container", container.map(percentEncoded)), ("follow", follows ? "1" : nil),
             ("tail", tail.map { "\($0)" }), ("since", time), ("previous", isPrevious ? "1" : nil),
-            ("attach", attaches ? "1" : nil), ("hop", isForwarded ? "1" : nil),
+            ("attach", attaches ? "1" : nil), ("hop", isForwarded ? "1" : nil), ("runs", spansRuns ? "all" : nil),
         ]
         let words: [String] = all.compactMap { name, value in value.map { "\(name)=\($0)" } }
         return words.isEmpty ? "" : "?" + words.joined(separator: "&")

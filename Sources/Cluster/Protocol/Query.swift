@@ -123,6 +123,8 @@ public struct PodLogQuery: Hashable, Sendable {
     /// The earliest time of the lines to return, in the format of `LogTime`.
     public var since: String?
     public var isPrevious: Bool = false
+    /// Include the container's earlier runs.
+    public var spansRuns: Bool = false
     /// Follow the container that runs now, until it ends.
     public var attaches: Bool = false
     /// Another node has passed the query on. The flag prevents a forwarding loop between nodes that disagree about

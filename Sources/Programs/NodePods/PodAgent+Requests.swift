@@ -90,9 +90,10 @@ extension PodAgent {
             request.onEnd(CoterieError(.notFound, "the pod \(query.pod) has no logs here"))
             return nil
         }
-        let options = LogOptions(
+        var options = LogOptions(
             tail: query.tail, since: query.since, previous: query.isPrevious, follow: query.follows,
             untilExit: query.attaches)
+        options.spansRuns = query.spansRuns
         do throws(CoterieError) {
             return try runtime.logs(
                 key: key, container: query.container, options: options, onLines: request.onLines, onEnd: request.onEnd)

@@ -147,15 +147,7 @@ final class LiveLogs {
         return LoopFuture(on: loop) { [self] () throws(CoterieError) in
             defer { log.isBeingRead = false }
             do throws(CoterieError) {
-                // The container may have crashed, or been replaced in place, since the last listing.
-                if !isFirst, !isHistoryOpen(target, log) {
-                    do throws(CoterieError) {
-                        try await read(target, log, isPrevious: true, isFirst: false)
-                    } catch {
-                        guard error.code == .notFound else { throw error }
-                    }
-                }
-                try await read(target, log, isPrevious: false, isFirst: isFirst)
+                try await read(target, log, isFirst: isFirst)
                 log.finished = target
             } catch {
                 failed(target, log, error)
@@ -168,7 +160,7 @@ final class LiveLogs {
         log.initialUID == target.uid && log.lastLive.isEmpty
     }
 
-    private func read(_ target: Target, _ log: Log, isPrevious: Bool, isFirst: Bool) async throws(CoterieError) {
+    private func read(_ target: Target, _ log: Log, isFirst: Bool) async throws(CoterieError) {
         let stored: String = log.lastStored
         var cursor: LogCursor = log.cursors[target.node] ?? LogCursor()
         var since: String = max(stored, cursor.time, request.since ?? "")
@@ -176,9 +168,10 @@ final class LiveLogs {
         // A second read with `--tail 0` would leave out what was written since the first one.
         if tail == 0, !isFirst { (tail, since) = (nil, max(since, startTime)) }
         var query: PodLogQuery = PodLogQuery(
-            pod: target.pod, container: target.container, follows: request.follows && !isPrevious, tail: tail,
+            pod: target.pod, container: target.container, follows: request.follows, tail: tail,
             since: since.isEmpty ? nil : since)
-        query.isPrevious = isPrevious
+        // The container may have crashed, or been replaced in place, since the last read.
+        query.spansRuns = !isFirst && !isHistoryOpen(target, log)
         let printer: LinePrinter = LinePrinter(
             prefix: target.name, showsTimes: request.showsTimes, until: request.until)
         printer.origin = .pairs(["pod": .string(target.pod), "container": .string(target.container)])
