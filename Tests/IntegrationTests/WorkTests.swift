@@ -109,7 +109,8 @@ extension Integration {
                       containers:
                         - name: work
                           image: localhost/host
-                          command: [coterie, worker, --tube, jobs, --, "echo $COTERIE_ATTEMPT; exec sleep \(nap(4322))"]
+                          command: [coterie, worker, --tube, jobs, --grace, 1s, --,
+                            "echo $COTERIE_ATTEMPT; exec sleep \(nap(4322))"]
                         - name: elector
                           image: localhost/host
                           command: [coterie, elector, --election, boss, --ttl, 1h]
@@ -126,13 +127,14 @@ extension Integration {
                     for process in killed { kill(process, SIGKILL) }
                 }
                 _ = try await cluster.untilLog("p", "work", contains: "2")
-                // Only an elector that has its lease back releases it at once. Otherwise the pod's end does, which
-                // waits for the worker's job.
                 try await eventually("the elector runs again and leads") {
-                    let answer = try await cluster.coterie(["exec", "p", "--", "curl", "-s", "127.0.0.1:4040/v1"])
+                    let answer = try await cluster.coterie([
+                        "exec", "p", "-c", "work", "--", "curl", "-s", "127.0.0.1:4040/v1",
+                    ])
                     return answer.stdout.contains("\"leader\":true")
                 }
                 #expect(try await boss()["token"] == token)
+                // The elector stops after the worker, which first waits out its grace period.
                 try await cluster.ok(["delete", "pod", "p"])
                 try await eventually("nobody leads") { try await boss()["holder"]?.isNull == true }
             }

@@ -120,6 +120,7 @@ final class RootBench {
 
     @Test func `a root that is told to stop assigns nothing, and reports even a shard that has just begun`() throws {
         let bench = RootBench(.claimed(shards: 3))
+        bench.now = .zero + .seconds(1)
         bench.say(.ask)
         bench.say(.started(try #require(bench.orders.first).attempt))
         #expect(bench.root.status(blocker: nil, now: bench.now).runningShards.isEmpty)
