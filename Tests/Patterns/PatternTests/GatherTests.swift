@@ -312,7 +312,7 @@ import Wire
         #expect(job.result == "one\ntwo")
     }
 
-    @Test func anotherRootContinuesAndAdoptsWhatRuns() throws {
+    @Test(arguments: [true, false]) func anotherRootContinuesAndAdoptsWhatRuns(isKilled: Bool) throws {
         let job = try ReplicatedGather()
         defer { job.tearDown() }
         let path = job.directory.path
@@ -324,7 +324,7 @@ import Wire
         job.feed("")
         job.startReading()
         #expect(job.test.run { job.result == "0\n1\n2\n" && job.directory.lines("runs").count == 4 })
-        try job.replaceRoot()
+        try job.replaceRoot(isKilled: isKilled)
         job.directory.append("go", "")
         job.finish()
         #expect(job.code == 0 && job.cluster.job?.epoch == 2)

@@ -43,7 +43,7 @@ final class PairStream: GatherStream {
 final class GatherCluster {
     let loop: EventLoop
     /// The listeners by `POD/SERVICE`.
-    fileprivate var listeners: [String: (any GatherStream) -> Void] = [:]
+    fileprivate var listeners: [String: (owner: any GatherTransport, accept: (any GatherStream) -> Void)] = [:]
     let backend = LocalBackend()
     /// What the root has told its node of attempts.
     var attempts = ""
@@ -67,14 +67,13 @@ final class GatherCluster {
             let near = try? ByteStream.adopt(loop: loop, descriptor: descriptors[0]),
             let far = try? ByteStream.adopt(loop: loop, descriptor: descriptors[1])
         else { return nil }
-        listener(PairStream(far))
+        listener.accept(PairStream(far))
         return PairStream(near)
     }
 
     private final class Transport: GatherTransport {
         private unowned let cluster: GatherCluster
         private let pod: String?
-        private var mine: [String] = []
 
         init(_ cluster: GatherCluster, pod: String?) {
             self.cluster = cluster
@@ -100,8 +99,7 @@ final class GatherCluster {
             then: @escaping (CoterieError?) -> Void
         ) {
             guard let pod else { return soon { then(CoterieError(.notAllowed, "only a pod can listen")) } }
-            cluster.listeners["\(pod)/\(service)"] = onConnection
-            mine.append("\(pod)/\(service)")
+            cluster.listeners["\(pod)/\(service)"] = (self, onConnection)
             soon { then(nil) }
         }
 
@@ -128,7 +126,8 @@ final class GatherCluster {
 
         func backend(for id: String) -> any ScatterBackend { cluster.backend }
 
-        func close() { for name in mine { cluster.listeners[name] = nil } }
+        /// As at a node, a listener that a successor has replaced stays.
+        func close() { cluster.listeners = cluster.listeners.filter { $0.value.owner !== self } }
     }
 }
 
@@ -165,10 +164,10 @@ class GatherPods {
         self.root = root
     }
 
-    /// As after the death of its node, the root says nothing more, and another one takes over.
-    func replaceRoot() throws {
+    /// Another root takes over. A killed root says nothing more, and one that is stopped overlaps with its successor.
+    func replaceRoot(isKilled: Bool) throws {
         root?.onExit = nil
-        root?.stop {}
+        if isKilled { root?.exit(137) } else { root?.stop {} }
         try startRoot(options: try #require(lastOptions))
     }
 

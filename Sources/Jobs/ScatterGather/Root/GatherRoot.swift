@@ -242,7 +242,7 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
         dispatcher.prepareToStop(then: end)
     }
 
-    private func exit(_ code: Int32) {
+    func exit(_ code: Int32) {
         guard !isStopped else { return }
         isStopped = true
         for stream in early { stream.close() }
