@@ -241,6 +241,22 @@ def test_a_plain_job_keeps_its_privileged_programs(programs):
         assert "root" in said.splitlines() and "such as sudo" in said
 
 
+@pytest.mark.parametrize(("setting", "folders"), [("", ["/etc"]), ("--like-ssh", ["/etc", "/tmp", "/var/tmp"])], ids=["sandbox", "like-ssh"])
+def test_settings_and_files_in_the_hosts_temporary_folders_count(programs, setting, folders):
+    with machines(programs, "lab1") as (desk, host):
+        host.run("".join(f"mkdir {folder}/tool; echo one >{folder}/tool/conf; " for folder in folders), "root")
+        desk.run(f"coterie up --detach --name coterie --no-autostart {setting} --hosts lab1")
+        scratch = "d=$(mktemp -dp /tmp); id >$d/a; sed -i p $d/a; cat $d/a >/tmp/kept; { cat /tmp/kept; ls /tmp; getent hosts localhost; } >/dev/null; rm -r $d"
+        reads = f"""coterie scatter --cache --index 1 --leaf '{scratch}; cat {" ".join(f"{folder}/tool/conf" for folder in folders)}' 2>&1"""
+        assert desk.run(reads).count("one\n") == len(folders)
+        host.run("touch /tmp/other /etc/other; echo carol:x:9:9::/:/bin/sh >>/etc/passwd; echo 10.0.0.9 other >>/etc/hosts", "root")
+        assert "reused 1 of 1" in desk.run(reads)
+        for count, folder in enumerate(folders, 1):
+            host.run(f"echo two >{folder}/tool/conf", "root")
+            said = desk.run(reads)
+            assert said.count("two\n") == count and f"{folder}/tool/conf has changed" in said
+
+
 def test_a_guest_learns_nothing_of_folders_that_it_cannot_see(programs):
     with machines(programs, "lab1") as (desk, host):
         host.run("mkdir study; echo one >study/data")

@@ -1,10 +1,15 @@
 // Which paths of a host count for the cache, and which ones a text names.
 
 public struct HostPaths: Sendable {
-    /// What belongs to the kernel, scratch folders, and the system's caches, settings, locales and certificates.
+    public static let temporaryFolders: [String] = ["/tmp", "/var/tmp"]
+    /// What belongs to the kernel, and the system's caches, accounts, network, locales and certificates. They change
+    /// without a bearing on results, and a sandbox replaces or hides some of them.
     private static let system: [String] = [
-        "/proc", "/sys", "/dev", "/run", "/tmp", "/var/tmp", "/var/run", "/var/lock", "/var/cache", "/var/lib/sss",
-        "/etc",
+        "/proc", "/sys", "/dev", "/run", "/var/run", "/var/lock", "/var/cache", "/var/lib/sss",
+        "/etc/ld.so.cache", "/etc/mtab", "/etc/machine-id", "/etc/coterie",
+        "/etc/passwd", "/etc/group", "/etc/shadow", "/etc/gshadow", "/etc/nsswitch.conf",
+        "/etc/hostname", "/etc/hosts", "/etc/host.conf", "/etc/resolv.conf", "/etc/gai.conf",
+        "/etc/localtime", "/etc/timezone", "/etc/locale.alias", "/etc/ssl", "/etc/pki", "/etc/ca-certificates",
         "/usr/lib/locale", "/usr/share/locale", "/usr/share/locale-langpack", "/usr/share/i18n", "/usr/share/zoneinfo",
         "/usr/lib/ssl", "/usr/share/ca-certificates", "/usr/local/share/ca-certificates", "/usr/share/pki",
         "/var/lib/ca-certificates",
@@ -20,10 +25,16 @@ public struct HostPaths: Sendable {
     private static let slash: UInt8 = UInt8(ascii: "/")
 
     private let ignored: [[UInt8]]
+    private let temporary: [[UInt8]] = HostPaths.temporaryFolders.map { Array($0.utf8) }
+    private let sharesTemporary: Bool
 
-    /// - Parameter scratch: the leaf's own folders, and those that its commands use for temporary files and caches.
-    public init(scratch: [String]) {
-        ignored = (HostPaths.system + scratch).map { HostPaths.tidied(Array($0.utf8)) }.filter { $0.count > 1 }
+    /// - Parameters:
+    ///   - scratch: the leaf's own folders, and those that its commands use for temporary files and caches.
+    ///   - sharesTemporary: whether the ``temporaryFolders`` are the host's, and not the leaf's own.
+    public init(scratch: [String], sharesTemporary: Bool) {
+        self.sharesTemporary = sharesTemporary
+        ignored = (HostPaths.system + scratch).map { HostPaths.tidied(Array($0.utf8)) }
+            .filter { [temporary] in $0.count > 1 && !temporary.contains($0) }
     }
 
     /// The path without empty names and `.`. It keeps `..`, whose meaning depends on symbolic links.
@@ -32,13 +43,22 @@ public struct HostPaths: Sendable {
     }
 
     /// - Parameter path: a ``tidied(_:)`` one. The root does not count, because a sandbox has its own.
-    public func counts(_ path: [UInt8]) -> Bool {
+    public func counts(_ path: [UInt8]) -> Bool { mayCount(path) && !HostPaths.isWithin(path, temporary) }
+
+    /// Whether the path is in one of the host's temporary folders. People keep programs and data there too, so a file that
+    /// is read counts. Lists and absent names do not, because those change all the time.
+    public func countsAsFile(_ path: [UInt8]) -> Bool {
+        sharesTemporary && HostPaths.isWithin(path, temporary) && mayCount(path)
+    }
+
+    private func mayCount(_ path: [UInt8]) -> Bool {
         let names: [ArraySlice<UInt8>] = path.split(separator: HostPaths.slash)
         guard let last = names.last, !names.contains(where: HostPaths.ignoredFolders.contains) else { return false }
-        return !HostPaths.library.contains { last.starts(with: $0.utf8) }
-            && !ignored.contains {
-                path.starts(with: $0) && (path.count == $0.count || path[$0.count] == HostPaths.slash)
-            }
+        return !HostPaths.library.contains { last.starts(with: $0.utf8) } && !HostPaths.isWithin(path, ignored)
+    }
+
+    private static func isWithin(_ path: [UInt8], _ folders: [[UInt8]]) -> Bool {
+        folders.contains { path.starts(with: $0) && (path.count == $0.count || path[$0.count] == slash) }
     }
 
     // MARK: - Python

@@ -47,10 +47,19 @@ private func unpacked(_ packed: (record: HostFileRecord, lists: [HostFileList]))
     @Test(arguments: [
         ("/usr/bin/awk", true), ("/data//./ref", true), ("/tmpfiles/x", true), ("/usr/lib/libcrypto.so.3", true),
         ("/", false), ("/tmp/x", false), ("/etc/ld.so.cache", false), ("/home/a/.cache/model", false),
-        ("/lib/x86_64-linux-gnu/libc.so.6", false), ("/scratch/pod/tmp/f", false),
+        ("/lib/x86_64-linux-gnu/libc.so.6", false), ("/scratch/pod/tmp/f", false), ("/etc/tool/conf", true),
     ])
     func onlySomePathsCount(path: String, counts: Bool) {
-        #expect(HostPaths(scratch: ["/scratch/pod/", "/"]).counts(HostPaths.tidied(Array(path.utf8))) == counts)
+        let paths = HostPaths(scratch: ["/scratch/pod/", "/"], sharesTemporary: true)
+        #expect(paths.counts(HostPaths.tidied(Array(path.utf8))) == counts)
+    }
+
+    @Test(arguments: [("/tmp/x", true), ("/var/tmp/a/x", true), ("/tmp/pod/x", false), ("/tmp/.cache/x", false)])
+    func filesInTheHostsTemporaryFoldersCount(path: String, counts: Bool) {
+        for isShared in [true, false] {
+            let paths = HostPaths(scratch: ["/tmp/pod", "/tmp"], sharesTemporary: isShared)
+            #expect(paths.countsAsFile(Array(path.utf8)) == (counts && isShared))
+        }
     }
 
     @Test func textsNameModulesAndPaths() {

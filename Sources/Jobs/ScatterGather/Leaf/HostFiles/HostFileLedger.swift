@@ -214,6 +214,7 @@ final class HostFileLedger: @unchecked Sendable {
         return words.flatMap {
             $0.hasPrefix("/") ? [HostPaths.tidied(Array($0.utf8))] : candidates(for: $0, of: command)
         }
-        .filter(paths.counts).map { UsedPaths.Use(path: $0, kind: .content) }
+        .filter { paths.counts($0) || paths.countsAsFile($0) && HostFileStatus(of: $0).isFile }
+        .map { UsedPaths.Use(path: $0, kind: .content) }
     }
 }

@@ -43,8 +43,10 @@ final class HostFileWatch {
         let pod: String? = environmentVariable("COTERIE_LOGS").flatMap { RawPath($0).parentAndName?.parent.text }
         let named: [String?] = [scratch, pod, variables["TMPDIR"], variables["XDG_CACHE_HOME"]]
         let folders: [String] = named.compactMap { $0 }.filter(\.isAbsolutePath)
-        ledger = HostFileLedger(
-            paths: HostPaths(scratch: folders + folders.compactMap(realPath)), isObserving: observer != nil)
+        let own: String = environmentVariable(ContainerSpec.ownDirectoryVariable) ?? ""
+        let paths = HostPaths(
+            scratch: folders + folders.compactMap(realPath), sharesTemporary: !HostPaths.temporaryFolders.contains(own))
+        ledger = HostFileLedger(paths: paths, isObserving: observer != nil)
     }
 
     /// Begins a command's record, and observes the processes that `start` starts.

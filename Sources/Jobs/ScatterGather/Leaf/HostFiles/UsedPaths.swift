@@ -25,8 +25,13 @@ struct UsedPaths: Sendable {
         hasOverflowed = hasOverflowed || event.access == .overflow
         let (given, real): ([UInt8], [UInt8]) = (HostPaths.tidied(event.path), HostPaths.tidied(event.realPath))
         // A link in a scratch folder may lead to the host's files, as in a virtual environment.
-        guard let path = [given, real].first(where: paths.counts)
-        else { return }
+        if let path = [given, real].first(where: paths.counts) { add(event, at: path, names: [given, real]) }
+        if let path = [given, real].first(where: paths.countsAsFile) {
+            add(event, at: path, names: [given, real], onlyFiles: true)
+        }
+    }
+
+    private mutating func add(_ event: Observer.Event, at path: [UInt8], names: [[UInt8]], onlyFiles: Bool = false) {
         let kind: HostFile.Use
         switch event.access {
         // Python only looks at a source whose bytecode it has.
@@ -35,13 +40,14 @@ struct UsedPaths: Sendable {
         case .list: kind = .listing
         case .follow: kind = .link
         case .update, .write:
-            for name in [given, real] where event.access == .write || updates[name] == nil {
+            for name in names where event.access == .write || updates[name] == nil {
                 updates.updateValue(event.access == .write ? nil : event.status, forKey: name)
                 updatedFolders.insert(Array(name.prefix(name.lastIndex(of: UInt8(ascii: "/")) ?? 0)))
             }
             return
         case .blind, .overflow: return
         }
+        guard !onlyFiles || kind == .content && event.status.isFile else { return }
         let use = Use(path: path, kind: kind)
         if uses[use] == nil { uses[use] = event.status }
     }
