@@ -53,6 +53,21 @@ def outcome(desk, who, name, spec, **metadata):
     return desk.run(f"coterie logs {name}") if status["phase"] == "Succeeded" else json.dumps(status)
 
 
+def test_the_owners_folders_among_the_systems_stay_hidden(programs):
+    files = ["/opt/tools/file", "/opt/tools/a/ada/file", "/opt/ada/file", "/opt/ada/public/file", "/etc/team/file"]
+    look = job(f"for file in {' '.join(files)}; do cat $file 2>/dev/null || echo -; done")
+    with machines(programs, "lab1") as (desk, host):
+        host.run("mount -t tmpfs -o mode=755 tmpfs /opt; " + "".join(f"install -Dm644 <(echo x) {file}; " for file in files)
+                 + "chown -R ada /opt/ada /opt/tools/a/ada; chgrp ada /etc/team; chmod 750 /etc/team", "root")
+        desk.run(UP + "--hosts lab1")
+        runner = login(desk, "runner", "--role runner")
+        assert desk.run(look).split() == list("xxxxx")
+        assert desk.run(runner + look).split() == list("x----")
+        desk.run(runner + job("cat /opt/ada/file"), code=1, says=[ADVICE])
+        desk.run("coterie down; " + UP + "--shared-dir /opt/ada/public --shared-dir /opt/tools")
+        assert desk.run(runner + look).split() == list("xx-x-")
+
+
 def test_a_runner_gets_only_the_folders_that_the_owner_names(programs):
     with machines(programs, "lab1") as (desk, host):
         furnish(host)
