@@ -167,3 +167,11 @@ def test_a_hold_remembers_the_cap_and_shows_in_later_stages(cluster):
     job.client.run("gather", "cancel", "j")
     job.client.run("gather", "retry", "j", "--detach")
     assert job.status["cap"] == 2
+
+
+def test_cancelling_an_ended_job_says_how_it_had_ended(cluster):
+    client = cluster.client()
+    client.run("scatter", "--name=done", "--keep=1h", "--index=1", "--leaf=echo x")
+    assert client.run("gather", "cancel", "done") == "done had already ended: succeeded\n"
+    client.run("scatter", "--name=runs", "--detach", "--index=1", "--leaf=sleep 600")
+    assert client.json("gather", "cancel", "runs") == {"id": "runs", "state": "cancelled"}

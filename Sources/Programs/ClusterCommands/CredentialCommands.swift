@@ -255,7 +255,11 @@ struct CredentialRenew: ParsableCommand {
 struct CredentialRevoke: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "revoke", abstract: "Make a credential worthless at once.",
-        discussion: "Its open connections are closed.\n\ncoterie credential revoke 3f9c1d2e4b5a6978")
+        discussion: """
+            Its open connections are closed. A login token can make new logins until it expires, so revoke that too.
+
+            coterie credential revoke 3f9c1d2e4b5a6978
+            """)
     @Argument(help: "The id or the name of the credential.") var credential: String
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 

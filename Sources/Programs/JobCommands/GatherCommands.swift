@@ -245,7 +245,12 @@ package struct GatherCancel: ParsableCommand {
         try Invocation.withClientAndLoop { client, loop in
             guard shards.isEmpty else { return try await GatherCancel.cancel(shards, of: id, client, loop) }
             _ = try await client.schedule(.cancelGather(id: id))
-            Invocation.show(["id": .string(id), "state": "cancelled"]) { _ in "\(id) is cancelled\n" }
+            // A job that had ended keeps its state. The login may lack the permission to read it.
+            let found: String? = (try? await client.query(.gather(id)))?["state"]?.stringValue
+            let state: GatherState = [.succeeded, .partial, .failed].first { $0.rawValue == found } ?? .cancelled
+            Invocation.show(["id": .string(id), "state": .string(state.rawValue)]) { _ in
+                state == .cancelled ? "\(id) is cancelled\n" : "\(id) had already ended: \(state.rawValue)\n"
+            }
         }
     }
 }
