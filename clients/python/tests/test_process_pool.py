@@ -233,6 +233,38 @@ def test_a_change_to_one_global_leaves_the_others(local: LocalCluster, tmp_path:
     assert len(set(compare(local, tmp_path, script))) == 3
 
 
+def test_workers_share_no_default_generator_and_a_copied_one_is_named(local: LocalCluster, tmp_path: Path) -> None:
+    script = """
+        import coterie, logging, numpy, os, random, time, warnings
+        from numpy.random import rand
+        from random import random as draw
+
+        logging.disable()
+        rng, plain, unused, seeded = numpy.random.default_rng(), random.Random(1), random.Random(2), random.Random(3)
+
+        def seed():
+            seeded.seed(os.getpid())
+
+        def call(_):
+            time.sleep(0.05)
+            return os.getpid(), rand(), draw(), seeded.random(), rng.random(), plain.random(), bool(unused)
+
+        for count in (1, 2):
+            with warnings.catch_warnings(record=True) as said, coterie.Executor(count, initializer=seed) as pool:
+                rows = []
+                while len({row[0] for row in rows}) < count:
+                    rows += pool.map(call, range(10))
+            print([len(set(column)) == len(rows) for column in list(zip(*rows))[1:6]])
+            print(sorted(str(each.message).split("generator ")[1].split(":")[0] for each in said if "random numbers" in str(each.message)))
+    """
+    assert local.script(tmp_path, textwrap.dedent(script)).splitlines() == [
+        str([True] * 5),
+        "[]",
+        str([True, True, True, False, False]),
+        "['plain', 'rng']",
+    ]
+
+
 def test_workers_start_from_the_state_at_the_first_call(local: LocalCluster, tmp_path: Path) -> None:
     script = """
         import coterie, sys, warnings

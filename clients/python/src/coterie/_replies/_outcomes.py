@@ -14,6 +14,7 @@ from typing import Any
 from .._errors import JobWarning, RemoteError, RemoteTraceback, VersionWarning, WorkerCrashed
 from .._files._distributions import installed
 from .._protocol import DIRECTORY, Bytes, Kind, News, Outcome, Raised, Reply
+from .._state._generators import DRAWN
 from . import _unshipped
 from ._notices import warn
 from ._printing import Printer
@@ -43,7 +44,10 @@ def show(reply: Reply, node: str, printer: Printer, warned: set[str]) -> None:
 
 def show_notes(notes: Iterable[str], warned: set[str]) -> None:
     for note in notes:
-        _warn_once(note, note, warned)
+        if note.startswith(DRAWN) and (first := f"one worker: {note}") not in warned:
+            warned.add(first)
+        else:
+            _warn_once(note, note, warned)
 
 
 def _check_versions(news: News, node: str, warned: set[str]) -> None:

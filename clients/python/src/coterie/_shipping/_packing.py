@@ -10,7 +10,6 @@ import copy
 import copyreg
 import operator
 import pickle
-import random
 import secrets
 import sys
 import time
@@ -25,7 +24,7 @@ from .._errors import JobWarning
 from .._files._windows import is_windows, shipped_name
 from .._pickling import CACHED, Pickler, are_plain, class_of, classes, is_importable, reduce_for_any_system, reduce_function
 from .._protocol import Deferred
-from .._state import _definitions, _shared, _stable, _unchanged
+from .._state import _definitions, _generators, _shared, _stable, _unchanged
 from .._state._positions import Positions
 from .._state._references import References
 from .._state._values import Part, Store, Writer, flatten, join
@@ -268,8 +267,8 @@ class _PartPickler(Pickler):
             self._packer.references.modules.add(place[0])
         elif type(obj) is object:
             return _definitions.sentinel, (self._packer.token(obj),)
-        if obj is vars(random)["_inst"]:  # After `from random import random`, copies would all give the same numbers.
-            return getattr, (random, "_inst")
+        if default := _generators.reduce_default(obj):
+            return default
         reduced = super().reducer_override(obj)
         if reduced is NotImplemented:
             self._packer.references.note(obj)

@@ -23,7 +23,7 @@ from typing import Any
 
 from .._attributes import Place
 from .._pickling import CACHED, Pickler, classes, load_parts, reduce_function, tokens
-from . import _class_hooks
+from . import _class_hooks, _generators
 from ._shared import Marks, SharedObjects, are_counters, can_merge, conflict, holder_of
 from ._snapshots import Snapshot
 from ._stable import UNTRACKED
@@ -107,8 +107,8 @@ class _ShallowPickler(Pickler):
         return ".".join(shared.places[id(obj)]) if id(obj) in shared.places else None
 
     def reducer_override(self, obj: Any) -> Any:
-        if obj is vars(random)["_inst"]:  # Each process has its own random generator.
-            return getattr, (random, "_inst")
+        if default := _generators.reduce_default(obj):
+            return default
         reduced = super().reducer_override(obj)
         is_by_value = isinstance(obj, FunctionType) and reduced is not NotImplemented and len(reduced) == 6
         return reduce_function(reduced, {})[0] if is_by_value else reduced
@@ -136,6 +136,8 @@ class _Variable:
     entries: Marks | None = None
     #: What `absorb` has found, until the client's new value has been noted.
     added: dict[object, object] | None = None
+    #: For a random number generator, a fingerprint on arrival that also covers an anchor's content.
+    generator_state: bytes | None = None
 
     @property
     def value(self) -> object:
@@ -187,7 +189,7 @@ class _Variable:
     def may_be_cache(self) -> bool:
         """Whether the value may derive from other globals. Counters and random generators do not; a class's attributes count singly."""
         is_counter = type(self.value) is type(self.received) is int
-        return not (is_counter or isinstance(self.value, random.Random | type) or type(self.value).__module__.startswith("numpy.random"))
+        return not (is_counter or isinstance(self.value, type) or _generators.is_generator(self.value))
 
 
 class _State:
@@ -207,6 +209,8 @@ class _State:
         self.changed: dict[_Key, object] = {}
         #: Whether the installation has run hooks of classes.
         self.has_run_hooks = False
+        #: The variables with a random number generator of the client, until calls have drawn from it.
+        self.generators: dict[_Key, _Variable] = {}
 
     def variable(self, holder: _Holder, name: str) -> _Variable:
         return self.variables.setdefault((id(holder), name), _Variable(holder, name))
@@ -228,6 +232,14 @@ def forget() -> None:
     _state = _State()
     classes.clear()
     tokens.clear()
+
+
+def note_drawn_generators() -> None:
+    for key, variable in list(_state.generators.items()):
+        if variable.is_initialized or variable.value is not variable.received:
+            del _state.generators[key]
+        elif _inspect(variable.value, has_anchors=False)[0] != variable.generator_state:
+            notes.append(_generators.drawn_note(_state.generators.pop(key).name))
 
 
 def namespace(token: int, basics: dict[str, Any]) -> dict[str, Any]:
@@ -396,6 +408,8 @@ def _settle(arrived: dict[_Key, _Variable], changed: dict[_Key, object], binding
             variable.received, variable.fingerprint, variable.installation = variable.value, inspected[key][0], _state.installations
             if key not in same:
                 variable.note_entries()
+            if _generators.is_generator(variable.value) and not variable.is_anchor():
+                _state.generators[key], variable.generator_state = variable, _inspect(variable.value, has_anchors=False)[0]
             for entry, part in (added or {}).items():
                 holder = holder_of(variable.value)
                 holder.pop(entry, None) if part is _MISSING else operator.setitem(holder, entry, part)

@@ -259,6 +259,7 @@ class CallRunner:
 
     def news(self) -> News:
         looks, removed, uses = self._looks.take()
+        _definitions.note_drawn_generators()
         news = News(notes=_definitions.notes.copy(), is_spent=not self._calls_left, looks=looks, removed=removed, uses=uses)
         news = news._replace(load_seconds=self._load_seconds, copy_seconds=self._copy_seconds)
         self._load_seconds = self._copy_seconds = 0.0
