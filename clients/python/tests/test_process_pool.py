@@ -265,6 +265,22 @@ def test_workers_share_no_default_generator_and_a_copied_one_is_named(local: Loc
     ]
 
 
+def test_a_single_worker_that_gets_a_new_generator_causes_no_warning(local: LocalCluster, tmp_path: Path) -> None:
+    script = """
+        import coterie, random, warnings
+
+        def call():
+            return rng.random()
+
+        with warnings.catch_warnings(record=True) as said, coterie.Executor(1) as pool:
+            for seed in range(3):
+                rng = random.Random(seed)
+                print(pool.submit(call).result() == random.Random(seed).random())
+        print([str(each.message) for each in said])
+    """
+    assert local.script(tmp_path, textwrap.dedent(script)).split() == ["True", "True", "True", "[]"]
+
+
 def test_workers_start_from_the_state_at_the_first_call(local: LocalCluster, tmp_path: Path) -> None:
     script = """
         import coterie, sys, warnings

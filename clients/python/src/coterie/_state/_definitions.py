@@ -38,6 +38,8 @@ _Holder = dict[str, Any] | type
 _Buffers = Callable[[], Iterable[bytearray | memoryview]]
 #: Warnings that the client has not been sent yet.
 notes: list[str] = []
+#: The generators that this worker has named in a note. The client takes a second such note for another worker's.
+_drawn: set[str] = set()
 #: The attributes that `Setting`s have set in this worker: by full name, the object that has each, and the attribute's name.
 settings: dict[str, tuple[object, str]] = {}
 #: The `Start.known_classes`.
@@ -236,10 +238,11 @@ def forget() -> None:
 
 def note_drawn_generators() -> None:
     for key, variable in list(_state.generators.items()):
-        if variable.is_initialized or variable.value is not variable.received:
+        if variable.is_initialized or variable.value is not variable.received or variable.name in _drawn:
             del _state.generators[key]
         elif _inspect(variable.value, has_anchors=False)[0] != variable.generator_state:
-            notes.append(_generators.drawn_note(_state.generators.pop(key).name))
+            _drawn.add(variable.name)
+            notes.append(_generators.drawn_note(variable.name))
 
 
 def namespace(token: int, basics: dict[str, Any]) -> dict[str, Any]:

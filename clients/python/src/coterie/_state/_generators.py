@@ -25,4 +25,4 @@ def is_generator(value: object) -> bool:
 
 
 def drawn_note(name: str) -> str:
-    return f"{DRAWN}, because each has a copy of the generator {name}: create or seed a generator in each call"
+    return f"{DRAWN}, unless each call seeds the generator {name}: every worker has a copy of it, so create one in each call"
