@@ -68,6 +68,19 @@ def test_the_owners_folders_among_the_systems_stay_hidden(programs):
         assert desk.run(runner + look).split() == list("xx-x-")
 
 
+def test_a_guest_gets_the_programs_of_a_usr_local_that_the_owner_has_taken_over(programs):
+    files = [f"/usr/local/{folder}/file" for folder in ("lib/tool", "lib/closed", "project")]
+    with machines(programs, "lab1") as (desk, host):
+        host.run("mount -t tmpfs -o mode=755 tmpfs /usr/local", "root")
+        host.run("".join(f"install -Dm644 <(echo x) {file}; " for file in files) + "install -D <(echo '#!/bin/sh'; echo echo newer) /usr/local/bin/tac; "
+                 "chown -R ada /usr/local; chmod 700 /usr/local/lib/closed", "root")
+        desk.run(UP + "--hosts lab1")
+        runner = login(desk, "runner", "--role runner")
+        look = job(f"tac </dev/null; for file in {' '.join(files)}; do cat $file 2>/dev/null || echo -; done")
+        assert desk.run(look).split() == ["newer", "x", "x", "x"]
+        assert desk.run(runner + look).split() == ["newer", "x", "-", "-"]
+
+
 def test_a_runner_gets_only_the_folders_that_the_owner_names(programs):
     with machines(programs, "lab1") as (desk, host):
         furnish(host)
