@@ -249,7 +249,8 @@ package struct GatherCancel: ParsableCommand {
             let found: String? = (try? await client.query(.gather(id)))?["state"]?.stringValue
             let state: GatherState = [.succeeded, .partial, .failed].first { $0.rawValue == found } ?? .cancelled
             Invocation.show(["id": .string(id), "state": .string(state.rawValue)]) { _ in
-                state == .cancelled ? "\(id) is cancelled\n" : "\(id) had already ended: \(state.rawValue)\n"
+                guard state == .cancelled else { return "\(id) had already ended: \(state.rawValue)\n" }
+                return "\(id) is cancelled\(found == nil ? ", unless it had already ended" : "")\n"
             }
         }
     }
