@@ -5,6 +5,7 @@ import EventLoop
 import Glibc
 import Model
 import PatternKit
+import ScatterCore
 import Transport
 
 struct BackgroundProcesses {
@@ -18,7 +19,7 @@ struct BackgroundProcesses {
     }
 
     private static let outputVariable: String = "COTERIE_OUT"
-    private static let temporaryFolders: [String] = ["/tmp", "/var/tmp", "/dev", "/proc"]
+    private static let temporaryFolders: [String] = HostPaths.temporaryFolders + ["/dev", "/proc"]
 
     /// The directories whose files are results.
     private let kept: [String]

@@ -6,6 +6,7 @@ import EventLoop
 import Glibc
 import JobFiles
 import Model
+import ScatterCore
 import Transport
 
 enum PrivateDirectories {
@@ -48,7 +49,7 @@ enum PrivateDirectories {
         let foreign: [String] =
             MountEntry.all().map(\.point).filter { $0 != own && isWithin($0, own) }
             + spared.compactMap(realPath)
-        let usable: Set<String> = Set((["/tmp", "/var/tmp"] + named(in: variables)).compactMap(realPath)).filter {
+        let usable: Set<String> = Set((HostPaths.temporaryFolders + named(in: variables)).compactMap(realPath)).filter {
             path in
             path != "/" && PathStatus(RawPath(path))?.isDirectory == true && isWithin(path, own)
                 && !foreign.contains { isWithin(path, $0) }
