@@ -193,6 +193,7 @@ def test_three_hosts_admit_only_ssh(programs):
         until("no process is left", lambda: not any(host.processes() for host in hosts))
 
 
+@pytest.mark.long
 def test_a_worker_behind_address_translation(programs):
     """The servers have open ports, and use no ssh between them."""
     with machines(programs, "lab1", "lab2", "lab3", "labgate") as (desk, *hosts, gate):
