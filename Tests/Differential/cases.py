@@ -149,7 +149,7 @@ class Job:
 
     @property
     def returns_files(self):
-        return "COTERIE_OUT" in self.leaf + self.options.get("merge", "")
+        return "inPlace" in self.options or "COTERIE_OUT" in self.leaf + self.options.get("merge", "")
 
     def __str__(self):
         tree = self.tree

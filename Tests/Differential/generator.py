@@ -116,6 +116,8 @@ def small_job(rng, oddity, fault):
         settings.add_checkpoint(rng, result)
     if with_rules(rng, result).can_print_more:
         probe_rules(rng, result, is_plain=not oddity and fault == "none")
+    if not oddity and settings.can_return_in_place(result) and rng.random() < 0.2:
+        leaves.add_files_in_place(rng, result)
     # A leaf of one program starts without a shell, unless it exports the variable itself.
     if rng.random() < 0.5:
         result.leaf = "export LC_ALL=C; " + result.leaf

@@ -99,6 +99,14 @@ def add_output_files(rng, job):
     job.leaf = f'mkdir -p {folder}; : > {folder}/"empty$COTERIE_SHARD"; ({job.leaf}) | tee {folder}/"part$COTERIE_SHARD"'
 
 
+def add_files_in_place(rng, job):
+    """Each shard writes a file of its own into its directory, and perhaps one that all shards write alike."""
+    folder = rng.choice([".", '"made/a b/ü"', '"made$COTERIE_SHARD"'])
+    job.leaf = f'({job.leaf}) > "${{TMPDIR:-/tmp}}/result$COTERIE_SHARD"; mkdir -p {folder}; tee {folder}/"own$COTERIE_SHARD" < "${{TMPDIR:-/tmp}}/result$COTERIE_SHARD"'
+    job.leaf += rng.choice(["", "; echo alike > common"])
+    job.options["inPlace"] = True
+
+
 def add_failure(rng, job):
     """Some shards fail after they have written output: always, or only in their first attempt."""
     condition = f"[ $((COTERIE_SHARD % 3)) = {rng.randrange(3)} ]"

@@ -44,6 +44,11 @@ def run_here(job):
     job.tree, job.leaf = Tree([Entry("note", b"not shipped\n")]), f"cat note; {job.leaf}"
 
 
+def can_return_in_place(job):
+    """The manual refuses three options. The step that writes the files would hide the leaf's exit code, and a failure within it."""
+    return job.is_strict and job.has_exact_cuts and not job.options.keys() & {"here", "streamLeaf", "okExit", "retries"}
+
+
 def can_cache(job):
     """The manual refuses shard numbers, and warns of cuts that all move. Git gives a submodule's files a new time in each run."""
     has_numbers = "COTERIE_SHARD" in job.leaf and job.sharder != "index"
