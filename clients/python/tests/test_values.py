@@ -183,9 +183,12 @@ def test_a_chunk_loads_its_callable_once(local: LocalCluster, tmp_path: Path) ->
 
 def test_new_workers_get_a_value_without_another_upload(local: LocalCluster, tmp_path: Path) -> None:
     script = """
-        import coterie, importlib, os, pathlib
-        from coterie._pools import _pack_upload
+        import coterie, importlib, os, pathlib, time
+        from coterie._pools import _lane, _pack_upload
 
+        # As on a busy machine, the thread of a new job starts late.
+        send_batches = _lane.Lane._send_batches
+        _lane.Lane._send_batches = lambda lane: time.sleep(0.5) or send_batches(lane)
         parts, part = [], _pack_upload._Part
         _pack_upload._Part = lambda *args: parts.append(args) or part(*args)
         pathlib.Path("rules.py").write_text("def look(data): return len(data), os.environ['COTERIE_JOB']\\nimport os")

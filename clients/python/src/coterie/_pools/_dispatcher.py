@@ -234,7 +234,10 @@ class Dispatcher:
             return self._output.folders(tree) | tree if self._output else tree, self._environment.layers(selection, tree)
 
         options = self._environment.fields | {"nodeSelector": self._selector or self._on or None}
-        lane = Lane(self, options, files, Delivery(self._lanes[-1].delivery if self._lanes else None))
+        earlier = self._lanes[-1] if self._lanes else None
+        lane = Lane(self, options, files, Delivery(earlier.delivery if earlier else None))
+        if earlier:
+            earlier.successor = lane
         self._lanes.append(lane)
         return lane
 

@@ -101,6 +101,8 @@ class Lane:
         self._is_stopped = False
         self._error: BaseException | None = None
         self.job: FedJob | None = None
+        #: The lane that takes over files and packs from this job, which is therefore deleted only after that lane's has opened.
+        self.successor: Lane | None = None
         self._waiting_since: float | None = None
         self._logged: list[str] = []
         self._is_delivering = False
@@ -215,8 +217,11 @@ class Lane:
             self._owner._on_unanswered(unanswered, self._error)
             is_unreachable = type(self._error) is CoterieError and self._error.code == "noCluster"
             if self.job and not is_unreachable:
-                if self._owner.uploading.locked():
+                opening = self.successor if self.successor and not self.successor._has_opened.is_set() else None
+                if opening or self._owner.uploading.locked():
                     discard(self.job, self._owner.parting, deletes=False)
+                if opening:
+                    opening._has_opened.wait()
                 with self._owner.uploading:
                     discard(self.job, self._owner.parting)
         finally:
