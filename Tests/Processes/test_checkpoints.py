@@ -138,7 +138,7 @@ def test_brief_shards_need_no_commit_each_and_the_others_among_them_continue(new
         before, began = client.json("status")["appliedIndex"], time.monotonic()
         assert scatter(client, "true", "--index=200", "--parallel=1").returncode == 0
         # Every job also commits its results five times a second.
-        assert client.json("status")["appliedIndex"] - before - 5 * (time.monotonic() - began) < 150
+        assert client.json("status")["appliedIndex"] - before - 5 * (time.monotonic() - began) < 100
         # A version that a successful shard has left behind must not count for the next one.
         leaf = (f"case $COTERIE_SHARD in 3|7) if {FIRST}; then {SAVE}; exit 1; fi;; 5) {FIRST} && exit 1;; esac; "
                 f"cat state 2>/dev/null || echo none; {SAVE}")
